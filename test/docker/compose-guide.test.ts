@@ -99,7 +99,7 @@ describe.each(variants)(
       expect(await host('a').engine.docker(['inspect', '--format', format, 'staging-web-1'])).toMatch(/^db:/);
     });
 
-    test('spread starts a client once its server on another host is healthy, and prevents a swap and a second server', async () => {
+    test('spread starts a client once its server on another host is healthy, prevents a swap and a second server, and is undone', async () => {
       const project = new SpreadProject(host, 'notes');
       project.write({
         services: {
@@ -115,7 +115,17 @@ describe.each(variants)(
       );
       expect(await project.services('a')).toEqual(['editor']);
       expect(await project.services('b')).toEqual(['store']);
-      await project.down(['a', 'b']);
+
+      await project.exec('b', 'store', 'echo kept >/data/note');
+      await project.shell('a', 'tsflannel spread --leave');
+      expect(await project.services('a')).toEqual([]);
+      await project.shell('b', 'tsflannel spread b && tsflannel spread --undo');
+      expect(await project.exec('b', 'editor', 'nc store 5432')).toBe('store\n');
+      expect(await project.exec('b', 'store', 'cat /data/note')).toBe('kept\n');
+      expect(await project.shell('b', 'ls -A; docker ps -f name=notes- --format {{.Networks}}')).toBe(
+        'compose.yaml\nnotes_default\nnotes_default\n',
+      );
+      await project.down(['b']);
     });
 
     test('the host and containers elsewhere get no name of either, and the proxy gets no guess', async () => {

@@ -1,18 +1,45 @@
-/** `spread`: runs a Compose project across hosts. */
+/** `spread`: runs a Compose project across hosts, takes this host out of one, or returns one to plain Compose. */
 import type { CommandSpec } from '../command-tree.ts';
-import { YES } from '../options.ts';
+import { switchOption, YES } from '../options.ts';
+import { leaveProject } from '../spread/exit/leave.ts';
+import { undoSpread } from '../spread/exit/undo.ts';
 import { applyPlacement, DRY_RUN, PLACEMENT_EXAMPLES, PLACEMENT_OPTIONS, WAIT_MS } from '../spread/place.ts';
+import { usageError } from '../usage-errors.ts';
+
+const LEAVE = switchOption('leave', 'take this host out of the project, and keep its data');
+const UNDO = switchOption('undo', 'return to plain Compose, on the host that has all services');
 
 export const spread: CommandSpec = {
-  usage: 'spread <host...>',
-  synopsis: 'HOST[=SERVICE,...]...',
+  usage: 'spread [host...]',
+  synopsis: 'HOST[=SERVICE,...]... | --leave | --undo',
   summary: 'run a Compose project across hosts; repeat it on each host',
   options: [
     DRY_RUN,
     ...PLACEMENT_OPTIONS,
+    LEAVE,
+    UNDO,
     { ...YES, help: 'continue although data stays behind, or mounts, ports or files change' },
   ],
   timeoutHelp: `how long to wait for a network or a dependency (default ${WAIT_MS / 60_000}m)`,
-  examples: PLACEMENT_EXAMPLES,
-  run: applyPlacement,
+  examples: [
+    ...PLACEMENT_EXAMPLES,
+    'tsflannel spread --leave                      on a host that is no longer used',
+    'tsflannel spread --undo                       on the last host of the project',
+  ],
+  async run(context, words) {
+    const { flags } = context;
+    const [mode, secondMode] = [LEAVE, UNDO].filter((option) => flags.isOn(option));
+    if (mode === undefined) {
+      if (words.length === 0) throw usageError("Missing required argument 'host'.");
+      return await applyPlacement(context, words);
+    }
+    const other = secondMode ?? PLACEMENT_OPTIONS.find(({ name }) => flags.texts(name) !== undefined);
+    if (other !== undefined) throw usageError(`--${mode.name} cannot be combined with --${other.name}.`);
+    if (words.length > 0)
+      throw usageError(
+        `--${mode.name} takes no host or placement, because it acts on this host.`,
+        `Run "tsflannel spread --${mode.name}" in the project's directory on the host that you mean.`,
+      );
+    await (mode === LEAVE ? leaveProject(context) : undoSpread(context));
+  },
 };

@@ -1,4 +1,4 @@
-/** Finds a project's Compose files, and lists the override last in `COMPOSE_FILE` in its `.env`. Pure. */
+/** Finds a project's Compose files, and lists the override last in `COMPOSE_FILE` in its `.env`, or takes it out. Pure. */
 import { basename, dirname, normalize } from 'node:path';
 import { PLACEMENTS_FOLDER } from '../../services/data/placement-record.ts';
 import type { Environment } from '../options.ts';
@@ -30,6 +30,8 @@ export interface FileList {
   readonly listedOverride: string | undefined;
   /** The new text of `.env`, given the path of the override. */
   readonly envText: (override: string) => string;
+  /** The text of `.env` without the entry and the comment of `spread`, with which Compose loads `files`. */
+  readonly plainEnvText: string;
 }
 
 /** `COMPOSE_FILE` and `COMPOSE_PATH_SEPARATOR` as Compose evaluates them; empty if they are not set. */
@@ -68,7 +70,8 @@ export function listFiles(
   requireEnvFileInEffect(environment);
   const ownSeparator = evaluated?.separator ?? findSetting(envText, 'COMPOSE_PATH_SEPARATOR')?.value;
   const separator = environment['COMPOSE_PATH_SEPARATOR'] || ownSeparator || ':';
-  const setting = findSetting(envText, 'COMPOSE_FILE') ?? newSetting(envText);
+  const existing = findSetting(envText, 'COMPOSE_FILE');
+  const setting = existing ?? newSetting(envText);
   const { value } = evaluated ?? setting;
   if (value.includes('\r') || separator.includes('\r'))
     throw usageError(
@@ -77,9 +80,10 @@ export function listFiles(
     );
 
   const all = value.split(separator).filter((file) => file !== '');
-  return isLiteral(setting.value)
+  const list = isLiteral(setting.value)
     ? literalList(setting, all, separator, entries)
     : computedList(setting, all, separator);
+  return existing === undefined ? { ...list, plainEnvText: withoutMark(envText) } : list;
 }
 
 function requireEnvFileInEffect(environment: Environment): void {
@@ -123,15 +127,17 @@ function computedList(
     listed: files,
     listedOverride: all.find(isOverride),
     envText: (override) => before + expression + separator + override + after,
+    plainEnvText: withoutMark(before) + expression + after,
   };
 }
 
 function literalList(
-  { before, after }: Setting,
+  setting: Setting,
   all: readonly string[],
   separator: string,
   entries: readonly string[],
 ): FileList {
+  const { before, after } = setting;
   const listed = all.filter((file) => !isOverride(file));
   const { files, found } = chooseFiles(listed, entries, before);
   const hasOverride = files.some((file) => USER_OVERRIDES.includes(file));
@@ -144,7 +150,27 @@ function literalList(
     listed,
     listedOverride: all.find(isOverride),
     envText: (override) => marked + [...files, override].join(separator) + after,
+    plainEnvText:
+      isGenerated(listed, before) && files.length === defaultFiles(entries).length
+        ? withoutLine(setting, files.join(separator))
+        : withoutMark(before) + files.join(separator) + after,
   };
+}
+
+/** Removes the line that `spread` has added. It stays, with `value`, if the user has edited it or it hides an earlier list. */
+function withoutLine({ before, after }: Setting, value: string): string {
+  const start = withoutMark(before);
+  const above = start.replace(/(?<=^|\n)COMPOSE_FILE=$/, '');
+  const below = after.replace(/^\r?\n/, '');
+  const isAlone = above !== start && (below !== after || after === '');
+  return isAlone && findSetting(above, 'COMPOSE_FILE') === undefined ? above + below : start + value + after;
+}
+
+function withoutMark(text: string): string {
+  return text
+    .split(/(?<=\n)/)
+    .filter((line) => !line.startsWith(MARK))
+    .join('');
 }
 
 /** The project to which an entry of `COMPOSE_FILE` belongs; undefined unless it is in the host's directory of placements. */
@@ -156,6 +182,10 @@ function isOverride(file: string): boolean {
   return normalize(file) === OVERRIDE_FILE || projectOfOverride(file) !== undefined;
 }
 
+function isGenerated(listed: readonly string[], comments: string): boolean {
+  return comments.includes(MARK) && listed.every((file) => [...MAIN_FILES, ...USER_OVERRIDES].includes(file));
+}
+
 /** A list that `spread` wrote follows the directory, so that it gains an override that the user adds later. */
 function chooseFiles(
   listed: readonly string[],
@@ -163,9 +193,7 @@ function chooseFiles(
   comments: string,
 ): Pick<FileList, 'files' | 'found'> {
   if (listed.length === 0) return { files: defaultFiles(entries), found: defaultFiles(entries) };
-  const isGenerated =
-    comments.includes(MARK) && listed.every((file) => [...MAIN_FILES, ...USER_OVERRIDES].includes(file));
-  if (!isGenerated) return { files: listed, found: [] };
+  if (!isGenerated(listed, comments)) return { files: listed, found: [] };
   const files = defaultFiles(entries);
   if (!comments.includes(MARK_WITH_OVERRIDE))
     return { files, found: files.filter((file) => !listed.includes(file)) };

@@ -134,7 +134,8 @@ export async function writeFiles(
     for (const file of written.toReversed()) await writeUserFile(file, file.text);
     throw error;
   }
-  const record = JSON.stringify(recordOf(plan, Date.now()), null, 2);
+  const createdEnvFile = files.env.text === null || plan.earlier?.createdEnvFile;
+  const record = JSON.stringify({ ...recordOf(plan, Date.now()), createdEnvFile }, null, 2);
   await writeFileAtomic(join(directory, RECORD_FILE), `${record}\n`, { mode: 0o600 });
   await writeLink(plan, files, directory);
 }
@@ -160,4 +161,26 @@ async function writeLink(
   await rm(path, { force: true });
   // A file system without links gets a copy.
   await symlink(linked.path, path).catch(() => writeUserFile({ ...linked, path }, text));
+}
+
+/** Makes Compose fail in the project's directory: `.env` lists the override, which no longer exists. The record stays. */
+export async function disableCompose(files: ProjectFiles, project: string): Promise<void> {
+  const path = overridePath(files, project);
+  if (files.listedOverride !== path) await writeUserFile(files.env, files.envText(path));
+  for (const each of [path, join(files.directory, OVERRIDE_FILE)]) await rm(each, { force: true });
+}
+
+/** Takes the override out of `.env`. Deletes that file if `spread` has created it, and nothing else is in it. */
+export async function restoreEnvFile(
+  { env, plainEnvText }: ProjectFiles,
+  record: PlacementRecord | null,
+): Promise<void> {
+  if (plainEnvText === (env.text ?? '')) return;
+  await writeUserFile(env, plainEnvText === '' && record?.createdEnvFile ? null : plainEnvText);
+}
+
+/** Deletes the project's link, and then its directory of placements. */
+export async function removePlacement(files: ProjectFiles, project: string): Promise<void> {
+  await rm(join(files.directory, OVERRIDE_FILE), { force: true });
+  await rm(dirname(overridePath(files, project)), { recursive: true, force: true });
 }

@@ -5,7 +5,7 @@
 import { shortList } from '../../lib/errors.ts';
 import { type ClusterView, clusterNetworks, replacementsOf, usersOf } from './networks.ts';
 import { enabledServices, type PlacedService, type Placement, withHosts } from './placement.ts';
-import { keysOf, type Network, networksOf } from './project.ts';
+import { type Network, networksOf } from './project.ts';
 import { dataText, type Layout } from './storage.ts';
 
 export interface ReservationInput extends Layout {
@@ -16,29 +16,37 @@ export interface ReservationInput extends Layout {
 
 /** The networks of the services that have data on other hosts, as far as nothing on this host needs their names. */
 export function networksToReserve(input: ReservationInput): readonly Network[] {
-  const { placement } = input;
-  return placement.networks.filter(
-    (network) =>
-      usersOf(placement, network).some((service) => hasRemoteData(input, service)) &&
-      obstacleOf(input, network) === null,
+  return reservableNetworks(input).filter((network) =>
+    usersOf(input.placement, network).some((service) => hasRemoteData(input, service)),
   );
+}
+
+/** The networks whose names belong to this project alone. */
+export function reservableNetworks(input: ReservationInput): readonly Network[] {
+  return input.placement.networks.filter((network) => obstacleOf(input, network) === null);
 }
 
 /** Names the services with data that a start without the placement would still run here. */
 export function reservationNotices(input: ReservationInput): readonly string[] {
   const { placement } = input;
-  const reserved = keysOf(networksToReserve(input));
   return enabledServices(placement).flatMap((service) => {
-    const keys = networksOf(placement, service);
-    if (!hasRemoteData(input, service) || keys.some((key) => reserved.includes(key))) return [];
-    const networks = placement.networks.filter(({ key }) => keys.includes(key));
-    const obstacles = networks.flatMap((network) => obstacleOf(input, network) ?? []);
-    const reason = networks.length === 0 ? 'it has a network_mode' : shortList(obstacles);
+    const reason = hasRemoteData(input, service) ? whyUnprotected(input, service) : null;
+    if (reason === null) return [];
     return (
       `No network of ${withHosts(service)} can be reserved, because ${reason}. ` +
       `Without compose.spread.yaml, Compose would run a second ${service.key} here. So keep COMPOSE_FILE in .env, and end any -f options with "-f compose.spread.yaml".`
     );
   });
+}
+
+/** Why none of a service's networks can be reserved; null if one can. */
+export function whyUnprotected(input: ReservationInput, service: PlacedService): string | null {
+  const { placement } = input;
+  const keys = networksOf(placement, service);
+  const networks = placement.networks.filter(({ key }) => keys.includes(key));
+  if (networks.length === 0) return 'it has a network_mode';
+  const obstacles = networks.flatMap((network) => obstacleOf(input, network) ?? []);
+  return obstacles.length < networks.length ? null : shortList(obstacles);
 }
 
 function hasRemoteData(input: ReservationInput, service: PlacedService): boolean {

@@ -14,14 +14,26 @@ export type NetworkEngine = Pick<
   'networks' | 'containerNames' | 'removeNetwork' | 'createConfigNetwork'
 >;
 
-/** Makes the project's reservations those of the plan. Returns a warning for each name that it could not reserve. */
-export async function updateReservations(docker: NetworkEngine, plan: Plan): Promise<readonly string[]> {
+const SPREAD_ADVICE: string =
+  `this project is spread across hosts, and a start without ${OVERRIDE_FILE} would run a second database. ` +
+  `End your -f options with '-f ${OVERRIDE_FILE}', or run 'tsflannel spread' again to restore .env. ` +
+  "To return to plain Compose, run 'tsflannel spread --undo' on the host that has all services.";
+
+/**
+ * Makes the project's reservations those of the plan. Returns a warning for each name that it could not reserve. `advice` is
+ * for the user whose start a new reservation blocks.
+ */
+export async function updateReservations(
+  docker: NetworkEngine,
+  plan: Pick<Plan, 'placement' | 'reservations'>,
+  advice: string = SPREAD_ADVICE,
+): Promise<readonly string[]> {
   const present = await docker.networks(`${RESERVATION_LABEL}=${plan.placement.name}`);
   for (const name of present) if (!plan.reservations.includes(name)) await docker.removeNetwork(name);
 
   const warnings: string[] = [];
   for (const name of plan.reservations.filter((each) => !present.includes(each))) {
-    const obstacle = await reserve(docker, plan, name);
+    const obstacle = await reserve(docker, plan.placement.name, name, advice);
     if (obstacle !== null)
       warnings.push(
         `Cannot reserve the network ${name}: ${obstacle}. ` +
@@ -32,8 +44,12 @@ export async function updateReservations(docker: NetworkEngine, plan: Plan): Pro
 }
 
 /** Returns why it has failed, or null. */
-async function reserve(docker: NetworkEngine, plan: Plan, name: string): Promise<string | null> {
-  const project = plan.placement.name;
+async function reserve(
+  docker: NetworkEngine,
+  project: string,
+  name: string,
+  advice: string,
+): Promise<string | null> {
   try {
     if ((await docker.networks()).includes(name)) {
       const obstacle = await removalObstacle(docker, project, name);
@@ -41,7 +57,7 @@ async function reserve(docker: NetworkEngine, plan: Plan, name: string): Promise
       await docker.removeNetwork(name);
     }
     // Up to version 5.3, Compose quotes an unexpected value of its own label in its error.
-    const labels = [`${RESERVATION_LABEL}=${project}`, `${COMPOSE_NETWORK}=${adviceFor(name)}`];
+    const labels = [`${RESERVATION_LABEL}=${project}`, `${COMPOSE_NETWORK}=Reserved by tsflannel: ${advice}`];
     await docker.createConfigNetwork(name, labels);
     return null;
   } catch (error) {
@@ -58,12 +74,4 @@ async function removalObstacle(docker: NetworkEngine, project: string, name: str
   const ownStopped = await docker.containerNames([`label=${ownLabel}`, 'status=exited', 'status=created']);
   const users = attached.filter((container) => !ownStopped.includes(container));
   return users.length === 0 ? null : `it is in use by ${shortList(users)}`;
-}
-
-function adviceFor(network: string): string {
-  return (
-    `Reserved by tsflannel: this project is spread across hosts, and a start without ${OVERRIDE_FILE} would run a second database. ` +
-    `End your -f options with '-f ${OVERRIDE_FILE}', or run 'tsflannel spread' again to restore .env. ` +
-    `Only if you have undone the spread and all data is back on this host, run 'docker network rm ${network}'.`
-  );
 }

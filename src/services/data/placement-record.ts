@@ -37,7 +37,10 @@ const placementRecord = openObject({
   host: string,
   /** All hosts of the command line. */
   hosts: array(string),
-  /** The hosts that have left the line. They cannot run it, so their records stay as they were. */
+  /**
+   * The hosts that an earlier command line had, and this one lacks. They cannot run it, so their records stay
+   * as they were.
+   */
   droppedHosts: array(string),
   writtenAtMs: number,
   /** The real paths of the user's Compose files. */
@@ -49,23 +52,34 @@ const placementRecord = openObject({
   configuration: array(string),
   /** The services of other hosts whose image was seen to declare a volume for data. */
   remoteImageData: optional(array(string)),
+  /** Set if the project had no `.env` before it was spread. */
+  createdEnvFile: optional(boolean),
 });
 
 export type RecordedService = Parsed<typeof recordedService>;
 export type PlacementRecord = Parsed<typeof placementRecord>;
 
-/** Has a directory for each project. The snap's Compose cannot see the host's /var/lib. */
+/**
+ * The directory that has a subdirectory for each project. It differs for Docker's snap, whose Compose cannot
+ * see the host's /var/lib.
+ */
 export function placementsDirectory(root = '/'): string {
   return join(root, usesSnap(root) ? 'var/snap/docker/common' : 'var/lib', PLACEMENTS_FOLDER);
 }
 
-/** Null if the project was never spread. Throws DecodeError, and errors of the file system. */
+/**
+ * Reads a project's record; null if the project was never spread. Throws DecodeError, and errors of the file
+ * system.
+ */
 export async function readRecord(directory: string): Promise<PlacementRecord | null> {
   const bytes = await readFileBounded(join(directory, RECORD_FILE), RECORD_BYTES_MAX);
   return bytes === undefined ? null : placementRecord(parseJsonBytes(bytes, RECORD_BYTES_MAX));
 }
 
-/** By the projects' names. Leaves out an unreadable record, which the next `spread` reports. */
+/**
+ * The records of all projects, by project name. Leaves out an unreadable record, which the next `spread`
+ * reports.
+ */
 export async function readRecords(root: string): Promise<ReadonlyMap<string, PlacementRecord>> {
   const directory = placementsDirectory(root);
   const records = new Map<string, PlacementRecord>();
@@ -80,7 +94,10 @@ export function isPlacedHere({ host }: PlacementRecord, { hosts }: RecordedServi
   return hosts.includes(host);
 }
 
-/** An anonymous volume has another name on each host, so it is known by its place in the container. */
+/**
+ * The name under which an anonymous volume is recorded: its place in the container, because it has another
+ * name on each host.
+ */
 export function anonymousSource(target: string): string {
   return `anonymous:${target}`;
 }

@@ -1,12 +1,9 @@
-/** Which network names `spread` reserves, what it does to existing networks, and what the guide's undo leaves in `.env`. */
-import { execFileSync } from 'node:child_process';
+/** Which network names `spread` reserves, and what it does to existing networks. */
 import { expect, test } from 'vitest';
-import { listFiles } from '../../../../src/cli/spread/env-file.ts';
 import { recordOf } from '../../../../src/cli/spread/history.ts';
 import { type NetworkEngine, updateReservations } from '../../../../src/cli/spread/reserve.ts';
 import { isLeftover } from '../../../../src/cli/spread/stray-containers.ts';
 import { outsideCluster } from '../../../../src/diagnose/connections/separation.ts';
-import { commands } from '../../../support/manual/manual.ts';
 import { dbOn, factsOf, localContainer, mount, named, planOf, refusal, type Sample } from './samples.ts';
 
 const db = mount('data');
@@ -113,42 +110,3 @@ test('without a placement, the advice to join a network begins with the services
   expect(outsideCluster(web, [], [web, copy, dbOn('b')]).fix).toMatch(/^Another host already has db on/);
   expect(outsideCluster(web, [], [web, dbOn('b')]).fix).toMatch(/^For project shop/);
 });
-
-function afterSpread(env: string, entries: readonly string[]): string {
-  return listFiles(env, ['compose.yaml', ...entries], {}).envText(
-    '/var/lib/tsflannel-spread/shop/compose.spread.yaml',
-  );
-}
-
-function afterUndo(env: string): string {
-  const edits = commands('compose.md', 'reserved-for').filter(({ line }) => line.startsWith('sed'));
-  const script = [
-    'cd "$(mktemp -d)"',
-    'cat >.env',
-    ...edits.map(({ line }) => line),
-    'cat .env',
-    'rm .env',
-    'rmdir "$PWD"',
-  ];
-  return execFileSync('sh', ['-ec', script.join('\n')], { input: env, encoding: 'utf8' });
-}
-
-test.each([
-  '',
-  'A=1\n',
-  'A=1\r\n',
-  'COMPOSE_FILE="compose.yaml:live.yaml"\n',
-  `COMPOSE_FILE=compose.yaml\${DB:-}\n`,
-  `COMPOSE_PATH_SEPARATOR=;\nCOMPOSE_FILE=compose.yaml\${DB:-}\n`,
-])('the undo restores the .env %j', (env) => {
-  for (const entries of [[], ['compose.override.yaml']])
-    expect(afterUndo(`${afterSpread(env, entries)}LATER=1\n`)).toBe(`${env}LATER=1\n`);
-});
-
-test.each(['', ':live.yaml', '$DB'])(
-  'the undo keeps a list in which the user has replaced the override with %j',
-  (entry) => {
-    const edited = afterSpread('', ['compose.override.yaml']).replace(':compose.override.yaml', entry);
-    expect(afterUndo(edited)).toContain(`COMPOSE_FILE=compose.yaml${entry}\n`);
-  },
-);

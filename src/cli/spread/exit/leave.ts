@@ -1,0 +1,88 @@
+/**
+ * `spread --leave`: takes this host out of a Compose project, and keeps its data. Compose is disabled first and the record
+ * is removed last, so an interrupted run starts nothing, and the next run completes it.
+ */
+import { deadline } from '../../../lib/async/deadline.ts';
+import { pollUntil } from '../../../lib/async/poll.ts';
+import type { Context } from '../../context.ts';
+import type { Docker } from '../docker.ts';
+import { disableCompose, overridePath, removePlacement } from '../files.ts';
+import { updateReservations } from '../reserve.ts';
+import { POLL_MS } from '../start.ts';
+import { sourceText } from '../storage.ts';
+import { type LeavePlan, planLeave } from './leave-plan.ts';
+import { dryRunReport } from './report.ts';
+import { readWholeProject } from './whole-project.ts';
+
+/** How long Docker may take to remove a stopped container of `compose run --rm` by itself. */
+const AUTO_REMOVAL_MS = 10_000;
+const RESERVATION_ADVICE: string =
+  "this host has left the project with 'tsflannel spread --leave', so its data may be outdated. " +
+  "Start the project on its other hosts, or add this host again with 'tsflannel spread'.";
+
+export async function leaveProject(context: Context): Promise<void> {
+  const { output } = context;
+  const { run, files, facts, hasPlacement } = await readWholeProject(context);
+  const { docker, thisHost } = run;
+  const { placement, dockerNetworks } = facts;
+  const project = placement.name;
+  const plan = planLeave(facts, await docker.containers(`project=${project}`, 'True'));
+  const changed =
+    hasPlacement ||
+    files.listedOverride !== overridePath(files, project) ||
+    plan.containers.length > 0 ||
+    plan.reservations.some((name) => !facts.hasLeftProject || !dockerNetworks.includes(name));
+  const document = { project, host: thisHost, changed, ...plan };
+
+  for (const notice of plan.notices) output.remark(notice);
+  if (run.isDryRun) return output.report(dryRunReport(document, [...stepsOf(plan), ...keptLines(plan)]));
+  if (plan.risks.length > 0) await context.confirm(plan.risks.join('\n'));
+
+  await disableCompose(files, project);
+  if (plan.containers.length > 0) {
+    // Once a container is gone, nothing tells what its anonymous volumes were for.
+    output.remark([`Removing ${plan.containers.join(', ')}.`, ...anonymousLines(plan)].join('\n'));
+    await removeContainers(docker, plan.containers);
+  }
+  const { reservations } = plan;
+  for (const warning of await updateReservations(docker, { placement, reservations }, RESERVATION_ADVICE))
+    output.remark(warning);
+  await removePlacement(files, project);
+
+  const result = `Host ${thisHost} has left project ${project}. Compose now fails in this directory, so that it starts nothing on outdated data.`;
+  output.report({ document, text: [...keptLines(plan), result].join('\n') });
+}
+
+async function removeContainers(docker: Docker, names: readonly string[]): Promise<void> {
+  await docker.stopContainers(names);
+  for (const name of names)
+    await docker.removeContainer(name).catch(async (error: unknown) => {
+      const isGone = async (): Promise<boolean> => !(await docker.containerNames([])).includes(name);
+      if (!(await pollUntil(isGone, deadline(AUTO_REMOVAL_MS), POLL_MS))) throw error;
+    });
+}
+
+function stepsOf({ containers, reservations }: LeavePlan): readonly string[] {
+  return [
+    'Would remove the placement, and make Compose fail in this directory.',
+    ...containers.map((name) => `Would remove the container ${name}.`),
+    ...reservations.map((name) => `Would reserve the network ${name}.`),
+  ];
+}
+
+function keptLines(plan: LeavePlan): readonly string[] {
+  const lines = [
+    ...plan.data.map((source) => `The data in ${sourceText(source)} stays.`),
+    ...anonymousLines(plan),
+  ];
+  if (plan.anonymousVolumes.length > 0)
+    lines.push('"docker volume prune" would delete these anonymous volumes.');
+  return lines;
+}
+
+function anonymousLines({ anonymousVolumes }: LeavePlan): readonly string[] {
+  return anonymousVolumes.map(
+    ({ name, container, target }) =>
+      `The data of ${container} at ${target} stays in the anonymous volume ${name}.`,
+  );
+}

@@ -1,0 +1,175 @@
+/** Checks that a project can return to plain Compose on this host, and decides what `spread --undo` recreates. Pure. */
+import type { Container } from '../../../api/applications.ts';
+import { hasPolicy, limitsEgress } from '../../../config/restrictions.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
+import { shortList } from '../../../lib/errors.ts';
+import type { ComposeContainer } from '../docker.ts';
+import type { Facts } from '../facts.ts';
+import { formerService } from '../history.ts';
+import { clusterNetworks, isOnNetwork, namedNetwork, projectContainers } from '../networks.ts';
+import { orphanNotices } from '../orphans.ts';
+import { type Conflict, type Placement, rejectConflicts } from '../placement.ts';
+import { planSpread } from '../plan.ts';
+import { keysOf } from '../project.ts';
+import { dataText, MOVING_GUIDE } from '../storage.ts';
+import { NO_CLUSTER } from '../survey.ts';
+
+/** Those of a placement with all services on this host. `claims` also covers the services that run here. */
+export interface UndoFacts extends Facts {
+  readonly lacksAgent: boolean;
+  /** The network names that are reserved for the project. */
+  readonly reserved: readonly string[];
+}
+
+export interface UndoPlan {
+  /** The services with a container that has to return to its original networks. */
+  readonly recreated: readonly string[];
+  /** The reserved network names to release. */
+  readonly released: readonly string[];
+  /** The named networks that the project no longer uses afterwards. */
+  readonly networks: readonly string[];
+  /** Sentences that the user has to confirm. */
+  readonly risks: readonly string[];
+  readonly notices: readonly string[];
+}
+
+/** Throws TsflannelError (exit 7) while another host has a part of the project. */
+export function requireOnlyHost(facts: UndoFacts): void {
+  // A host that is about to hand over its data must not be told to leave yet.
+  rejectConflicts(placementConflicts(facts));
+  rejectConflicts(hostConflicts(facts));
+}
+
+/** Throws TsflannelError (exit 7) with all conflicts. */
+export function planUndo(facts: UndoFacts): UndoPlan {
+  const { placement, cluster, containers, reserved } = facts;
+  const replacements = replacementNames(placement);
+  const isOutdated = ({ networks }: ComposeContainer): boolean =>
+    networks.some((name) => replacements.includes(name) || reserved.includes(name));
+  const outdated = containers.filter(isOutdated).map(({ service }) => service);
+  const recreated = keysOf(placement.services).filter((key) => outdated.includes(key));
+
+  // Without a cluster, a placement on one host is plain Compose. So its plan has the changes to mounts, ports and files.
+  const services = placement.services.map((service) =>
+    recreated.includes(service.key) ? { ...service, isEnabled: true } : service,
+  );
+  const plain = planSpread({
+    ...facts,
+    placement: { ...placement, services },
+    cluster: NO_CLUSTER,
+    otherProjects: [],
+  });
+  return {
+    recreated,
+    released: reserved,
+    networks: replacements.filter((name) => namedNetwork(cluster, name) !== undefined),
+    risks: [
+      ...uncheckedRisks(facts),
+      ...replacements.flatMap((name) => networkRisks(facts, name)),
+      ...plain.risks,
+    ],
+    notices: orphanNotices(facts),
+  };
+}
+
+/** The names that `spread` gives the project's networks, apart from those that the user's files use too. */
+function replacementNames({ name: project, networks }: Placement): readonly string[] {
+  return networks
+    .filter(({ external }) => !external)
+    .map(({ key }) => `${project}-${key}`)
+    .filter((replacement) => !networks.some(({ name }) => name === replacement));
+}
+
+function placementConflicts(facts: Facts): readonly Conflict[] {
+  const { placement, earlier } = facts;
+  const remote = placement.services.flatMap((service) => {
+    const hosts = formerService(facts, service)?.hosts.filter((host) => host !== earlier?.host) ?? [];
+    return hosts.length > 0 ? { service, hosts } : [];
+  });
+  const withData = remote.filter(
+    ({ service }) => dataText(facts, service) !== undefined || formerService(facts, service)?.data.length,
+  );
+  const [source, ...others] = new Set(withData.flatMap(({ hosts }) => hosts));
+  const command = `tsflannel spread ${placement.thisHost}${source === undefined ? '' : ` --data-from ${source}`}`;
+  const fix =
+    others.length === 0
+      ? `First bring all services to this host, with "${command}".`
+      : `First bring all services to this host, with one "tsflannel spread" and --data-from for each host that has data; see ${MOVING_GUIDE}.`;
+  return remote.map(({ service, hosts }) => ({
+    text: `Service ${service.key} is placed on ${shortList(hosts)}.`,
+    fix,
+  }));
+}
+
+/** A host without a container counts too, because `docker compose up` would start its outdated copy. */
+function hostConflicts(facts: Facts): readonly Conflict[] {
+  const { placement, claims, unreachableHosts } = facts;
+  const containers = remoteContainers(facts).filter((container) => isRelated(facts, container));
+  const byHost = groupBy(containers, ({ node }) => node.name);
+  return [...new Set([...byHost.keys(), ...claims.map(({ host }) => host)])].map((host) => {
+    const names = byHost.get(host)?.map(({ name }) => name);
+    const part = names === undefined ? 'a placement' : `containers (${shortList(names)})`;
+    const ifGone = unreachableHosts.includes(host)
+      ? ` If ${host} will not return, run "tsflannel member rm ${host}".`
+      : '';
+    return {
+      text: `Host ${host} still has ${part} of project ${placement.name}.`,
+      fix: `If this host has all current data, run "tsflannel spread --leave" in the project's directory on ${host}.${ifGone}`,
+    };
+  });
+}
+
+function remoteContainers({ placement, cluster }: Facts): readonly Container[] {
+  return projectContainers(placement, cluster).filter(({ node }) => node.name !== placement.thisHost);
+}
+
+/** Whether a container on another host belongs to this project, and not to another application of the same name. */
+function isRelated(facts: Facts, container: Container): boolean {
+  const { placement, cluster, earlier } = facts;
+  if (earlier === null || knownHosts(facts).includes(container.node.name)) return true;
+  return [...clusterNetworks(placement, cluster).values()].some((name) => isOnNetwork(container, name));
+}
+
+function knownHosts({ earlier }: Facts): readonly string[] {
+  return earlier === null ? [] : [...earlier.hosts, ...earlier.droppedHosts];
+}
+
+/** Says what the command cannot verify about other hosts. */
+function uncheckedRisks(facts: UndoFacts): readonly string[] {
+  const { placement, earlier, lacksAgent, unreachableHosts } = facts;
+  const project = `project ${placement.name}`;
+  const unreachable = unreachableHosts.filter((host) => knownHosts(facts).includes(host));
+  const namesakes = [...new Set(remoteContainers(facts).map(({ node }) => node.name))];
+  const risks: string[] = [];
+  if (earlier === null)
+    risks.push(`This host has no placement of ${project}, so its data here may be outdated or missing.`);
+  if (lacksAgent)
+    risks.push(
+      `No agent is running, so the other hosts of ${project} and the policies of its networks cannot be checked.`,
+    );
+  if (unreachable.length > 0)
+    risks.push(
+      `Cannot check whether ${shortList(unreachable)}, which is not responding, still runs ${project}.`,
+    );
+  if (namesakes.length > 0)
+    risks.push(
+      `There is a ${project} on ${shortList(namesakes)} too. Continue only if that is another application.`,
+    );
+  return risks;
+}
+
+/** Says what the project loses with a named network. */
+function networkRisks({ placement, cluster }: Facts, name: string): readonly string[] {
+  const network = namedNetwork(cluster, name);
+  if (network === undefined) return [];
+  const own = projectContainers(placement, cluster);
+  const guests = cluster.containers
+    .filter((container) => isOnNetwork(container, name) && !own.includes(container))
+    .map((container) => `${container.name} on ${container.node.name}`);
+  const losses = [
+    hasPolicy(network) && `lose its policy (--policy ${network.policy})`,
+    limitsEgress(network) && `lose its limit on outbound traffic (--egress ${network.egress})`,
+    guests.length > 0 && `be cut off from ${shortList(guests)}`,
+  ];
+  return losses.flatMap((loss) => (loss ? `The project would leave the network ${name}, and ${loss}.` : []));
+}

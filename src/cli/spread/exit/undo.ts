@@ -1,0 +1,100 @@
+/**
+ * `spread --undo`: returns a project whose services are all on this host to plain Compose. The placement is removed last,
+ * so the next run completes an interrupted or failed one.
+ */
+import { RESERVATION_LABEL } from '../../../config/domain.ts';
+import type { Context } from '../../context.ts';
+import type { Docker } from '../docker.ts';
+import type { Facts } from '../facts.ts';
+import { removePlacement, restoreEnvFile } from '../files.ts';
+import { OVERRIDE_FILE } from '../override.ts';
+import { enabledServices } from '../placement.ts';
+import { keysOf } from '../project.ts';
+import { readClaims, survey } from '../survey.ts';
+import { dryRunReport } from './report.ts';
+import { planUndo, requireOnlyHost, type UndoPlan } from './undo-plan.ts';
+import { readWholeProject, type WholeProject } from './whole-project.ts';
+
+const NOTHING_TO_DO: UndoPlan = { recreated: [], released: [], networks: [], risks: [], notices: [] };
+
+export async function undoSpread(context: Context): Promise<void> {
+  const { output } = context;
+  const whole = await readWholeProject(context);
+  const { run, files, facts, hasPlacement } = whole;
+  const project = facts.placement.name;
+  const changed = hasPlacement || facts.hasLeftProject || files.listedOverride !== undefined;
+  const plan = changed ? await checkedPlan(whole) : NOTHING_TO_DO;
+  const document = { project, host: run.thisHost, changed, ...plan };
+  if (!changed) return output.report({ document, text: `Project ${project} is not spread on this host.` });
+
+  for (const notice of plan.notices) output.remark(notice);
+  if (run.isDryRun) return output.report(dryRunReport(document, stepsOf(plan)));
+  if (plan.risks.length > 0) await context.confirm(plan.risks.join('\n'));
+
+  for (const name of facts.leftovers) await run.docker.removeContainer(name);
+  for (const name of plan.released) await run.docker.removeNetwork(name);
+  // Services with `env_file: .env` would get the old line, and be recreated again by the next `up`.
+  await restoreEnvFile(files, facts.earlier);
+  await recreateAndStart(run.docker, facts, plan);
+  await removePlacement(files, project);
+
+  const lines = [
+    `Project ${project} runs with plain Compose again. Take "-f ${OVERRIDE_FILE}" out of any command that has it.`,
+    ...plan.networks.map((name) => `To remove the network ${name}, run "tsflannel network rm ${name}".`),
+  ];
+  output.report({ document, text: lines.join('\n') });
+}
+
+async function checkedPlan({ run, files, facts }: WholeProject): Promise<UndoPlan> {
+  const { placement, storage } = facts;
+  const more = {
+    claims: await readClaims(run, placement, []),
+    lacksAgent: run.lacksAgent === true,
+    reserved: await run.docker.networks(`${RESERVATION_LABEL}=${placement.name}`),
+  };
+  requireOnlyHost({ ...facts, ...more });
+  // A new image may declare other volumes. It is fetched only now, so that a refusal is quick.
+  const lacksImage = enabledServices(placement).some(({ key }) => !storage.imageVolumes.has(key));
+  return planUndo({ ...(lacksImage ? await survey(run, files) : facts), ...more });
+}
+
+/**
+ * Recreates the containers without `down`, so that they inherit their anonymous volumes, and starts the project. The flag
+ * `--force-recreate` is for Compose 2.26, which keeps a container if only the name of its network has changed.
+ */
+async function recreateAndStart(
+  docker: Docker,
+  { placement, containers }: Facts,
+  { recreated }: UndoPlan,
+): Promise<void> {
+  const recreate = async (mode: string, services: readonly string[]): Promise<void> => {
+    if (services.length > 0) await docker.compose(['up', mode, '--force-recreate', '--', ...services]);
+  };
+  const enabled = keysOf(enabledServices(placement));
+  await recreate(
+    '--no-start',
+    recreated.filter((key) => enabled.includes(key)),
+  );
+  if (enabled.length > 0) await docker.compose(['up', '--detach']);
+
+  // The services of inactive profiles keep their state.
+  const inactive = recreated.filter((key) => !enabled.includes(key));
+  const running = containers.filter(({ state }) => state !== 'stopped').map(({ service }) => service);
+  await recreate(
+    '--detach',
+    inactive.filter((key) => running.includes(key)),
+  );
+  await recreate(
+    '--no-start',
+    inactive.filter((key) => !running.includes(key)),
+  );
+}
+
+function stepsOf({ recreated, released }: UndoPlan): readonly string[] {
+  return [
+    ...released.map((name) => `Would release the network name ${name}.`),
+    'Would take the placement out of .env, and remove it.',
+    ...recreated.map((key) => `Would recreate ${key} on its original networks.`),
+    'Would run "docker compose up -d".',
+  ];
+}

@@ -1,0 +1,93 @@
+/** Collects the facts for `--leave` and `--undo`, which both look at the project as if all its services were on this host. */
+import { hostname } from 'node:os';
+import { dirname } from 'node:path';
+import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
+import { entriesOf } from '../../../lib/files/directory.ts';
+import type { Context } from '../../context.ts';
+import { DEFAULT_WAIT_MS } from '../../options.ts';
+import { Docker } from '../docker.ts';
+import { projectOfOverride } from '../env-file.ts';
+import type { Facts } from '../facts.ts';
+import { overridePath, type ProjectFiles, readProjectFiles } from '../files.ts';
+import { readPendingMove } from '../move/record.ts';
+import { DRY_RUN } from '../place.ts';
+import { rejectConflicts } from '../placement.ts';
+import { type Spread, survey } from '../survey.ts';
+
+export interface WholeProject {
+  readonly run: Spread;
+  readonly files: ProjectFiles;
+  readonly facts: Facts;
+  /** Whether this host has a placement of the project, or a part of one. */
+  readonly hasPlacement: boolean;
+}
+
+/** Reads the project in the working directory. Fetches no image, and works without an agent. */
+export async function readWholeProject(context: Context): Promise<WholeProject> {
+  const { flags, output, terminal } = context;
+  const memberName = await readMemberName(context);
+  const thisHost = memberName ?? hostname();
+  // An orphan may have the only reference to an anonymous volume.
+  const environment = { ...terminal.environment, COMPOSE_REMOVE_ORPHANS: 'false' };
+  const run: Spread = {
+    context,
+    docker: new Docker(environment, (line) => output.remark(line)),
+    assignments: [{ host: thisHost, services: null }],
+    thisHost,
+    words: [thisHost],
+    withoutAddress: [],
+    isDryRun: flags.isOn(DRY_RUN),
+    lacksAgent: memberName === null,
+    waitMs: DEFAULT_WAIT_MS,
+  };
+  const files = await readProjectFiles(process.cwd(), terminal.environment);
+  await run.docker.requireCompose();
+  const facts = await survey({ ...run, isDryRun: true }, files);
+  await requireSameProject(files, facts.placement.name);
+  await requireNoMove(files, facts.placement.name);
+  const hasPlacement = facts.earlierOverride !== '' || (await hasStoredFiles(files, facts.placement.name));
+  return { run, files, facts, hasPlacement };
+}
+
+/** This host's name in the cluster; null if no agent runs, as after `tsflannel leave`. */
+async function readMemberName(context: Context): Promise<string | null> {
+  try {
+    const { node } = await context.ask('status', {}, DEFAULT_WAIT_MS);
+    const { data: members } = await context.ask('members', {}, DEFAULT_WAIT_MS);
+    return members.find(({ id }) => id === node.id)?.name ?? node.name;
+  } catch (error) {
+    if (!(error instanceof TsflannelError) || error.refusal.code !== 'agent-not-running') throw error;
+    if (process.geteuid?.() === 0) return null;
+    const fix = 'Run the command as root, for example with sudo.';
+    throw TsflannelError.of('permission-denied', EXIT.failed, 'Only root may remove a placement.', fix);
+  }
+}
+
+/** Refuses a directory that was renamed or copied, because its `.env` then lists another project's placement. */
+async function requireSameProject(files: ProjectFiles, name: string): Promise<void> {
+  const listed = projectOfOverride(files.listedOverride ?? '');
+  if (listed === undefined || listed === name || !(await hasStoredFiles(files, listed))) return;
+  rejectConflicts([
+    {
+      text: `This directory was spread as project ${listed}, but Compose now calls it ${name}.`,
+      fix: `Set COMPOSE_PROJECT_NAME=${listed} in .env. If the directory is a copy for another project, take ${files.listedOverride} out of COMPOSE_FILE instead.`,
+    },
+  ]);
+}
+
+/** Refuses during a move, whose record lies beside the placement and may lead to the only complete copy. */
+async function requireNoMove({ placements }: ProjectFiles, project: string): Promise<void> {
+  const move = await readPendingMove(placements, project);
+  if (move === null) return;
+  const services = shortList(move.containers.map(({ service }) => service));
+  rejectConflicts([
+    {
+      text: `The move of ${services} from ${move.host} has not finished.`,
+      fix: `Run "${move.command}" to complete it.`,
+    },
+  ]);
+}
+
+async function hasStoredFiles(files: ProjectFiles, project: string): Promise<boolean> {
+  return (await entriesOf(dirname(overridePath(files, project)))).length > 0;
+}
