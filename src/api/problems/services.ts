@@ -9,7 +9,7 @@ import {
 } from '../../config/domain.ts';
 import { SERVICES_MAX, SIDECARS_MAX } from '../../config/limits.ts';
 import { printable } from '../../lib/text/printable.ts';
-import { commandWord, defineForRaft, list } from './definition.ts';
+import { defineForRaft, list } from './definition.ts';
 import { RESTORE_PLACEMENT } from './network-advice.ts';
 import { contestedServiceFix } from './network-conclusions.ts';
 import { LIST_EXCHANGE_FIX } from './unconfirmed.ts';
@@ -256,9 +256,8 @@ export const SERVICE_PROBLEMS = {
     },
     fix: ({ reserved }) => {
       if (reserved.length === 0)
-        return `${RESTORE_PLACEMENT} Recreate the containers of inactive profiles yourself. To stop spreading the project, see "Undo it" in docs/guides/compose.md.`;
-      const names = reserved.map((name) => commandWord(name, 'NETWORK')).join(' ');
-      return `${RESTORE_PLACEMENT} Only if you have undone the spread and all data is back on this host, run "docker network rm ${names}".`;
+        return `${RESTORE_PLACEMENT} Recreate the containers of inactive profiles yourself. To return to plain Compose, run "tsflannel spread --undo" on the host that has all services.`;
+      return `${RESTORE_PLACEMENT} If this host has left the project, run "tsflannel spread --leave" instead. If all services and their data are back on this host, run "tsflannel spread --undo".`;
     },
   }),
   'labels-not-shared': defineForRaft({
