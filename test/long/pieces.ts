@@ -143,6 +143,7 @@ export const PIECES: readonly Piece[] = [
       'spread projects through copies, renames, missed placements, moves and the undo, and 200 random steps',
     longOnly: {
       'docker/spread-changes': ['docker/compose-guide', 'unit/cli/spread/'],
+      'docker/spread-exit': ['docker/compose-guide', 'unit/cli/spread/'],
       'docker/spread-random': ['unit/cli/spread/'],
       'docker/spread-reservations': ['docker/compose-guide', 'unit/cli/spread/'],
     },
