@@ -31,6 +31,12 @@ const ingressFilterTable = (family: string, rules: readonly string[]): string =>
 /** The nftables rule that guards a bridge which Docker lets any sender into. */
 const bridgeFilter = (name: string): string =>
   `oifname "${name}" iifname != "${name}" ct state new ct status ! dnat drop`;
+/** Our nftables table where it holds nothing but the subnet filter. */
+const subnetFilterTable = (subnet: string, bridge: string): string =>
+  ingressFilterTable('ip6', [`ip6 daddr ${subnet} ip6 saddr != fd05::/48 ${bridgeFilter(bridge)}`]).replace(
+    'tsf-forward',
+    'tsf-subnet-filter',
+  );
 
 const isOurs = (line: string): boolean => line.includes(' tsflannel ');
 const isRoutingFilter = (line: string): boolean => /TSFLANNEL-(ROUTING|FROM-LAN)/.test(line);
@@ -161,17 +167,11 @@ describe.concurrent.each(ENGINE_CASES)(
   'Docker $which.version, iptables-$iptables, the lease on $network, $families',
   ({ which, iptables, network, families, number }) => {
     const isLegacy = iptables === 'legacy';
-    /** Docker before 28 lets any host that routes to a container reach its published ports, and in IPv6 all ports. */
+    /** Docker before 28 lets any host that routes to a container reach its published ports. It has no IPv6 rules. */
     const isOld = Number.parseInt(which.version, 10) < 28;
     const hasIpv6 = families !== 'IPv4';
     const hostIpv6 = `2001:db8:1::${number}`;
-    /** The ingress filters that must stay: from 28 on Docker lets any sender into our network. */
-    const guards =
-      isOld || network === 'docker0'
-        ? []
-        : (hasIpv6 ? ['ip', 'ip6'] : ['ip']).map((family) =>
-            ingressFilterTable(family, [bridgeFilter('tsfl0')]),
-          );
+    const bridge = network === 'docker0' ? network : 'tsfl0';
     let host: Host;
     let agent: Agent;
     let fresh: readonly string[];
@@ -180,6 +180,15 @@ describe.concurrent.each(ENGINE_CASES)(
     let box: DockerContainer;
     let afterDown: readonly string[];
     let alone: readonly string[];
+    let ipv6Subnet: string;
+    let saidByLeave: string;
+
+    /** The tables that must stay. From 28 on, Docker lets any sender into our network. */
+    function guards(): readonly string[] {
+      if (isOld) return hasIpv6 ? [subnetFilterTable(ipv6Subnet, bridge)] : [];
+      if (network === 'docker0') return [];
+      return (hasIpv6 ? ['ip', 'ip6'] : ['ip']).map((f) => ingressFilterTable(f, [bridgeFilter(bridge)]));
+    }
 
     async function startDocker(): Promise<void> {
       const path = isLegacy ? [legacyTools(), ...which.path] : which.path;
@@ -204,7 +213,7 @@ describe.concurrent.each(ENGINE_CASES)(
       const all = addresses.flatMap((to) => PORTS.map((port) => [to, port] as const));
       await expectReach(box.namespace, {
         published: hasIpv6 ? [host.address, hostIpv6] : [host.address],
-        closed: isOld ? [[box.address, 8080]] : all,
+        closed: isOld ? all.filter(([to, port]) => to === box.ipv6 || port === 8080) : all,
         world: [host.address, ...(hasIpv6 ? [isOld ? box.ipv6 : hostIpv6] : [])],
       });
     }
@@ -216,6 +225,7 @@ describe.concurrent.each(ENGINE_CASES)(
       fresh = await hostState(host, { env: agent.env });
       const { token, contact } = clusters[families];
       await agent.join(token, [contact]);
+      [, ipv6Subnet = ''] = agent.subnets;
       const gateways = [host.address, hostIpv6];
       await externalHost.configure(
         agent.subnets.map((subnet, family) => `route replace ${subnet} via ${gateways[family]}`),
@@ -246,24 +256,70 @@ describe.concurrent.each(ENGINE_CASES)(
       // IPv6 forwarding, which the agent had turned on, stays, and with it the default route from advertisements.
       const acceptRa = ['+ net.ipv6.conf.eth0.accept_ra = 2', '- net.ipv6.conf.eth0.accept_ra = 1'];
       expect(changes(alone, afterDown)).toEqual(hasIpv6 ? acceptRa : []);
-      expect(afterDown.filter(isOurs)).toEqual(guards);
+      expect(afterDown.filter(isOurs)).toEqual(guards());
       expect(withRoutingFilter(afterDown)).toEqual(isOld && hasIpv6 ? ['ip6tables'] : []);
     });
 
     test.sequential('when Docker started before the agent, leave restores the host and Docker can restart', async () => {
       await agent.agent();
       await expectAsPublished();
-      await onMachine(agent, agent.commandLine(['leave', '--yes']));
+      saidByLeave = await onMachine(agent, agent.commandLine(['leave', '--yes']));
       await expectAsPublished();
       const afterLeave = await state();
       expect(changes(alone, afterLeave)).toEqual([]);
-      expect(afterLeave.filter(isOurs)).toEqual(guards);
+      expect(afterLeave.filter(isOurs)).toEqual(guards());
       // The host is as Docker alone makes it, so the everyday run restarts Docker only where an ingress filter stays.
-      if (!LONG && guards.length === 0) return;
+      if (!LONG && guards().length === 0) return;
       await engine.stop();
+      await beforeDocker(agent);
       await startDocker();
       await runBox();
       await expectAsPublished();
+      expect((await state()).filter(isOurs)).toEqual(guards());
+    });
+
+    if (!isOld || !hasIpv6) return;
+
+    test.sequential("the subnet filter passes flannel's containers and the user's own ranges", async () => {
+      const remote = await lab.host(`f${number}`, { l2, address: `10.99.1.${100 + number}/24` });
+      const [uplink, inNetwork] = [`2001:db8:1::f:${number}`, `fd05:0:0:ff${number}::2`];
+      await remote.configure([
+        `address add ${uplink}/64 dev eth0 nodad`,
+        `address add ${inNetwork}/128 dev lo nodad`,
+        `route add ${ipv6Subnet} via ${hostIpv6} src ${inNetwork}`,
+        `route add fd99:${number}::/64 via ${hostIpv6}`,
+      ]);
+      await host.configure([
+        `route add ${inNetwork} via ${uplink}`,
+        `address add fd99:${number}::1/64 dev ${bridge} nodad`,
+      ]);
+      await box.namespace.run(['ip', 'address', 'add', `fd99:${number}::2/64`, 'dev', 'eth0', 'nodad']);
+
+      expect(await seenAs(remote, box.ipv6, 8080)).toBe(inNetwork);
+      expect(await seenAs(remote, `fd99:${number}::2`, 8080)).toBe(uplink);
+    });
+
+    test.sequential('the subnet stays closed while the host is in another cluster, and after its next down', async () => {
+      const config = join(host.directory, 'other.json');
+      writeFileSync(
+        config,
+        JSON.stringify({ Network: '10.7.0.0/16', EnableIPv6: true, IPv6Network: 'fd07::/48' }),
+      );
+      await agent.init(['--config', config]);
+      expect(await isBlocked(externalHost, box.ipv6, 8080)).toBe(true);
+
+      await onMachine(agent, agent.commandLine(['down', '--purge', '--yes']));
+      await onMachine(agent, agent.commandLine(['down']));
+      expect(await isBlocked(externalHost, box.ipv6, 8080)).toBe(true);
+    });
+
+    test.sequential('the printed step removes the subnet filter for good', async () => {
+      const [, step = ''] = /remove it with "(rm .* nft delete table ip6 tsflannel)"/.exec(saidByLeave) ?? [];
+      await onMachine(agent, ['sh', '-ec', step.replace('systemctl daemon-reload', 'true')]);
+      await onMachine(agent, agent.commandLine(['down']));
+      await beforeDocker(agent);
+
+      expect(await seenAs(externalHost, box.ipv6, 8080)).toBe(OUTSIDE.ipv6);
     });
   },
 );

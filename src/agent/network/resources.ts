@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import type { AgentOptions } from '../../config/agent-options.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { FastPath } from '../../dataplane/fast-path/fast-path.ts';
-import { NetworksBootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
+import { NetworksBootFilter, SubnetBootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
 import { Rechecker } from '../../dataplane/firewall/drivers/rechecker.ts';
 import { Records } from '../../dataplane/firewall/drivers/records.ts';
 import type { Firewall } from '../../dataplane/firewall/firewall.ts';
@@ -93,6 +93,7 @@ export async function openNetworkResources(
     adoptsFlannel:
       !settings.keepsFlannelLeftovers && (options.adoptFlannel || settings.hasFlannelChains === true),
     ...(runtime !== null && { bootFilter: new NetworksBootFilter(system.root, runtime) }),
+    ...(runtime?.name === 'Docker' && { subnetBootFilter: new SubnetBootFilter(system.root) }),
   });
   // The tools start while the agent does other work. A failed check is reported where the firewall is used.
   const checked = firewall.check().catch(() => undefined);

@@ -23,6 +23,7 @@ import {
   withSourceNat,
 } from './inspection/routing-zones.ts';
 import {
+  containerSubnets,
   type FirewallConfig,
   type FirewallFamily,
   familyOf,
@@ -49,6 +50,7 @@ import {
 } from './rules/iptables/without-modules.ts';
 import { ingressFilterTables } from './rules/main/ingress-filter.ts';
 import { mainTable } from './rules/main/main-table.ts';
+import { type FilteredSubnet, subnetFilterChains } from './rules/main/subnet-filter.ts';
 import { relayTables } from './rules/relay-table.ts';
 import { routingTable } from './rules/routing-table.ts';
 import { trafficTables } from './rules/traffic-table.ts';
@@ -61,6 +63,8 @@ export interface FamilyHost {
   readonly interfaces: HostInterfaces;
   readonly observed: Observed;
   readonly isInUserNamespace: boolean;
+  /** The subnets of `observed.closed` that would need the subnet filter. */
+  readonly filtered?: readonly FilteredSubnet[];
 }
 
 export interface Reading {
@@ -125,8 +129,9 @@ export function planFamily(
 ): FamilyPlan {
   const { interfaces } = host;
   const family = partOf(config, f);
-  const observed = isCurrent ? observe(config, family, host, present) : host.observed;
-  const needs = dockerNeeds(config, family, present, host.forwardingBy !== 'others' || present === NO_RULES);
+  const observed = { ...host.observed, ...(isCurrent && observe(config, family, host, present)) };
+  const closesSubnet = host.forwardingBy !== 'others' || observed.closed !== undefined;
+  const needs = dockerNeeds(config, family, present, closesSubnet || present === NO_RULES);
   const dockerBridges = bridgesBehindPolicy(observed.docker, config.engine, present);
 
   const pods = podBridges(config, family, interfaces, present);
@@ -147,10 +152,12 @@ export function planFamily(
     lacksIptablesNat: keepsMasquerade || !canMasquerade(present.tables),
   };
 
-  const withTable = (variant: Variant): MainVariant => ({
-    ...variant,
-    table: mainTable(variant.config, partOf(variant.config, f), tableNeeds),
-  });
+  // Docker may still have the subnet from an earlier cluster, which the ingress filter does not cover.
+  const earlier = host.filtered?.filter(({ subnet }) => !containerSubnets(family).includes(subnet)) ?? [];
+  const withTable = (variant: Variant): MainVariant => {
+    const table = mainTable(variant.config, partOf(variant.config, f), tableNeeds);
+    return { ...variant, table: { ...table, chains: [...table.chains, ...subnetFilterChains(earlier)] } };
+  };
   const [whole, ...reduced] = variantsOf(config);
 
   return {

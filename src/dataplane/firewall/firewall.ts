@@ -6,6 +6,7 @@ import type { IptablesLack } from '../../linux/firewall/iptables/iptables-text.t
 import type { Outcome } from '../../linux/firewall/outcome.ts';
 import type { Ruleset } from './inspection/evaluator.ts';
 import type { FirewallConfig, FirewallNetwork } from './rules/config.ts';
+import type { FilteredSubnet } from './rules/main/subnet-filter.ts';
 
 export interface Firewall {
   /** The problems that the last `apply` found and that tsflannel's own rules cannot fix. */
@@ -84,6 +85,8 @@ export interface FirewallRemains {
   readonly forwards: readonly Family[];
   /** The Docker bridges that only the remaining ingress filter protects from outside traffic. */
   readonly openBridges: readonly string[];
+  /** The IPv6 subnets that only the remaining subnet filter protects. Left out if there are none. */
+  readonly filteredSubnets?: readonly FilteredSubnet[];
   /** Whether the bridge filter stays, for the bridges of named networks or for the tunnel. Left out if not. */
   readonly hasBridgeFilter?: true;
   /** Whether our firewalld policy is one of the reasons why bridges are open. */

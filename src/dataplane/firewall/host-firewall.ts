@@ -30,7 +30,7 @@ import type { NftablesCounters } from '../../linux/netlink/firewall/nftables.ts'
 import { isInUserNamespace } from '../../linux/proc/capabilities.ts';
 import { FORWARDING, procSysctls, type Sysctls } from '../../linux/proc/sysctl.ts';
 import { broadcastArp } from '../../linux/sockets/arp.ts';
-import type { NetworksBootFilter } from './drivers/boot-filter.ts';
+import type { NetworksBootFilter, SubnetBootFilter } from './drivers/boot-filter.ts';
 import { Failures } from './drivers/failures.ts';
 import { FamilyDrivers } from './drivers/family-drivers.ts';
 import { applyFamily, type FamilyApplied } from './drivers/family-firewall.ts';
@@ -42,6 +42,7 @@ import { KernelSettings } from './drivers/kernel-settings.ts';
 import type { Observed } from './drivers/observed-file.ts';
 import { Records } from './drivers/records.ts';
 import { environmentOf } from './drivers/restrictions.ts';
+import { SubnetFilter } from './drivers/subnet-filter.ts';
 import { readCarried, readRelayedBytes } from './drivers/traffic-counters.ts';
 import {
   type Firewall,
@@ -90,6 +91,8 @@ interface HostFirewallOptions {
   readonly resolvers?: () => readonly Ip[];
   /** Keeps named networks closed at the next boot. Left out on a host where systemd does not start Docker. */
   readonly bootFilter?: NetworksBootFilter;
+  /** The same for the IPv6 subnet. */
+  readonly subnetBootFilter?: SubnetBootFilter;
   /** Runs the tools; by default each as a new process in this network namespace. */
   readonly exec?: Exec;
   readonly sysctls?: Sysctls;
@@ -151,6 +154,7 @@ export class HostFirewall implements Firewall {
   readonly #watch: RuleChanges | null;
   readonly #families: Readonly<Record<Family, FamilyDrivers>>;
   readonly #isolation: Isolation;
+  readonly #subnetFilter: SubnetFilter;
   readonly #counters: Pick<NftablesCounters, 'read'> | null;
   readonly #interfaces: HostFirewallOptions['interfaces'];
   readonly #resolvers: () => readonly Ip[];
@@ -201,10 +205,12 @@ export class HostFirewall implements Firewall {
       4: new FamilyDrivers(run, tables, 4, watch, this.#foreignTables),
       6: new FamilyDrivers(run, tables, 6, watch, this.#foreignTables),
     };
+    this.#subnetFilter = new SubnetFilter(this.#families, options.subnetBootFilter ?? null);
     this.#removal = new Removal({
       tables,
       families: this.#families,
       isolation: this.#isolation,
+      subnetFilter: this.#subnetFilter,
       records: this.#records,
       sysctls: this.#sysctls,
       interfaces: options.interfaces,
@@ -468,15 +474,21 @@ export class HostFirewall implements Firewall {
       this.#records.storeObserved({ [f]: observed });
 
     const forwardingBy = FORWARDING[f] in sysctls ? 'us' : isOn ? 'others' : 'nobody';
-    const observed = (await this.#records.readObserved())[f];
+    const { closed: recorded, ...seen } = (await this.#records.readObserved())[f];
+    const closed =
+      f === 6 ? await this.#subnetFilter.wanted(config, recorded, forwardingBy !== 'others') : undefined;
+    const observed = { ...seen, ...(closed && { closed }) };
+    const filtered = this.#subnetFilter.filtered(closed, interfaces);
 
-    return applyFamily(
+    const applied = await applyFamily(
       this.#families[f],
       config,
-      { forwardingBy, interfaces, observed, isInUserNamespace: isInUserNamespace() },
+      { forwardingBy, interfaces, observed, filtered, isInUserNamespace: isInUserNamespace() },
       { found: filters[f] ?? NOTHING_MISSING, isRecorded: f in filters, store, storeObserved },
       failures,
     );
+    if (f === 6) await this.#subnetFilter.keepBootFilter(config, closed, interfaces);
+    return applied;
   }
 
   async #applySysctls(

@@ -14,6 +14,7 @@ import type { Found } from './drivers/found-file.ts';
 import type { Isolation } from './drivers/isolation.ts';
 import { NOTHING_OBSERVED, type Observed } from './drivers/observed-file.ts';
 import type { Records } from './drivers/records.ts';
+import type { SubnetFilter } from './drivers/subnet-filter.ts';
 import { planRouting } from './family-plan.ts';
 import type { FirewallRemains } from './firewall.ts';
 import { bridgesBehindPolicy } from './inspection/docker-rules.ts';
@@ -34,6 +35,7 @@ import {
   type Restriction,
 } from './rules/iptables/iptables-filter.ts';
 import { ingressFilterTables, NFT_TABLE } from './rules/main/ingress-filter.ts';
+import { type FilteredSubnet, subnetFilterTables } from './rules/main/subnet-filter.ts';
 import { EGRESS_TABLE } from './rules/restricted/egress.ts';
 import { RESTRICTION_TABLE } from './rules/restricted/restriction-tables.ts';
 import { ROUTING_TABLE } from './rules/routing-table.ts';
@@ -42,6 +44,7 @@ interface RemovalParts {
   readonly tables: NftTables;
   readonly families: Readonly<Record<Family, FamilyDrivers>>;
   readonly isolation: Isolation;
+  readonly subnetFilter: SubnetFilter;
   readonly records: Records;
   readonly sysctls: Sysctls;
   readonly interfaces: () => Promise<HostInterfaces>;
@@ -51,6 +54,11 @@ interface RemovalParts {
 interface Remaining {
   readonly restriction: Restriction;
   readonly routingTables: readonly Table[];
+}
+
+interface FamilyRemoved {
+  readonly outcome: Outcome;
+  readonly filteredSubnets: readonly FilteredSubnet[];
 }
 
 export class Removal {
@@ -74,13 +82,14 @@ export class Removal {
     const ipv4 = await families[4].read();
     await this.#removeFamily(4, ipv4);
     const ipv6 = await this.#readIpv6(before);
-    if (ipv6 !== null) await this.#removeFamily(6, ipv6);
+    const filteredSubnets = ipv6 === null ? [] : (await this.#removeFamily(6, ipv6)).filteredSubnets;
     await records.removeUnneeded();
 
     const { sysctls } = await records.readFound();
     return {
       forwards: FAMILIES.filter((f) => FORWARDING[f] in sysctls),
       openBridges: [...new Set([ipv4, ipv6 ?? NO_RULES].flatMap(bridgesLeftOpen))],
+      ...(filteredSubnets.length > 0 && { filteredSubnets }),
       ...(hasBridgeFilter && { hasBridgeFilter }),
       hasPolicy: ipv4.opened.length > 0,
     };
@@ -94,9 +103,9 @@ export class Removal {
     const outcomes: Outcome[] = [];
     for (const f of FAMILIES.filter((one) => filters[one] !== undefined && !wanted.includes(one))) {
       const effect = `Cannot remove the IPv${f} rules of an earlier configuration`;
-      outcomes.push(
-        await failures.attempt(effect, async () => this.#removeFamily(f, await families[f].read())),
-      );
+      const remove = async (): Promise<Outcome> =>
+        (await this.#removeFamily(f, await families[f].read())).outcome;
+      outcomes.push(await failures.attempt(effect, remove));
     }
     return combine(...outcomes);
   }
@@ -113,12 +122,16 @@ export class Removal {
    * not even start again without it. The rules that restrict forwarding then stay too, and so does
    * accept_ra=2, which keeps the IPv6 default route.
    */
-  async #removeFamily(f: Family, present: KernelRules): Promise<Outcome> {
-    const { families, records } = this.#parts;
+  async #removeFamily(f: Family, present: KernelRules): Promise<FamilyRemoved> {
+    const { families, records, subnetFilter } = this.#parts;
     const { sysctls, filters } = await records.readFound();
     const { [f]: found, ...otherFilters } = filters;
     const interfaces = await this.#parts.interfaces();
-    const before = (await records.readObserved())[f];
+    // From now on the kernel's table is the record of the closed subnets, so that the user can delete it for good.
+    const { closed: recorded, ...before } = (await records.readObserved())[f];
+    const closed =
+      f === 6 ? (recorded ?? (await subnetFilter.readClosed(FORWARDING[f] in sysctls))) : undefined;
+    const filteredSubnets = subnetFilter.filtered(closed, interfaces);
 
     const baseline = before.baseline ?? assumedBaseline(interfaces);
     const forwards = FORWARDING[f] in sysctls && reliesOnForwarding(interfaces, present, baseline, f);
@@ -131,7 +144,13 @@ export class Removal {
 
     // Forwarding is turned off before the rules that restrict it are removed.
     const hasRestored = await restoreSysctls(this.#parts.sysctls, Object.fromEntries(restored));
-    const outcome = await removeRules(families[f], present, found ?? NOTHING_MISSING, staying);
+    const outcome = await removeRules(
+      families[f],
+      present,
+      found ?? NOTHING_MISSING,
+      staying,
+      filteredSubnets,
+    );
 
     const remaining = forwards &&
       found && { [f]: foundAfterRemoval(present.tables.filter, found, staying.restriction) };
@@ -140,24 +159,29 @@ export class Removal {
       sysctls: Object.fromEntries(settings.filter((entry) => !restored.includes(entry))),
       filters: { ...otherFilters, ...remaining },
     });
-    return combine(outcome, updatedIf(hasRestored));
+    return { outcome: combine(outcome, updatedIf(hasRestored)), filteredSubnets };
   }
 }
 
-/** Removes all our rules of one address family except the ingress filter and what restricts forwarding. */
+/** Removes all our rules of one address family except the ingress filter, the subnet filter and what restricts forwarding. */
 async function removeRules(
   drivers: FamilyDrivers,
   present: KernelRules,
   found: FilterFound,
   { restriction, routingTables }: Remaining,
+  filteredSubnets: readonly FilteredSubnet[],
 ): Promise<Outcome> {
+  const main =
+    filteredSubnets.length > 0
+      ? subnetFilterTables(filteredSubnets)
+      : ingressFilterTables(drivers.family, bridgesLeftOpen(present));
   return combine(
     await setOrThrow(drivers.relay, []),
     // As in a pass, the routing filter is in its new place before it leaves the old one.
     routingTables.length > 0 ? await setOrThrow(drivers.routing, routingTables) : 'unchanged',
     await drivers.iptables.remove(present.tables, found, restriction),
     routingTables.length > 0 ? 'unchanged' : await setOrThrow(drivers.routing, []),
-    await setOrThrow(drivers.main.claim, ingressFilterTables(drivers.family, bridgesLeftOpen(present))),
+    await setOrThrow(drivers.main.claim, main),
     await setOrThrow(drivers.traffic, []),
   );
 }

@@ -8,8 +8,9 @@ import type { Runtime } from '../runtime.ts';
 
 export interface RulesetDropIn {
   readonly comment: string;
-  /** The rules are loaded unless a table of this name exists in the family `ip`. */
+  /** The rules are loaded unless a table of this name exists in `family`, which is `ip` by default. */
   readonly table: string;
+  readonly family?: 'ip' | 'ip6';
   /** Input for nft, with one statement or brace on each line. */
   readonly ruleset: string;
 }
@@ -27,7 +28,7 @@ set -- "$$(printf %%s "$$1" | sed "s/${VERDICT_MAP}/${plainType(VERDICT_MAP)}/g"
  */
 export function rulesetDropInText(
   unit: Runtime['bootUnit'],
-  { comment, table, ruleset }: RulesetDropIn,
+  { comment, table, family = 'ip', ruleset }: RulesetDropIn,
 ): string {
   const failure = `<3>tsflannel: Cannot load the nftables table ${table}, so external hosts may reach containers. Install nftables or correct the error above, then restart ${unit}.`;
   // "systemctl status" shows the command on a healthy host too, so the command must not contain that text.
@@ -42,7 +43,7 @@ export function rulesetDropInText(
 
 [${unit.endsWith('.socket') ? 'Socket' : 'Service'}]
 Environment="${variable}=${failure}"
-ExecStartPre=-/bin/sh -c '${ruleset.includes(VERDICT_MAP) ? FOR_OLD_NFT : ''}nft list table ip ${table} >/dev/null 2>&1 || nft "$$1" || \\
+ExecStartPre=-/bin/sh -c '${ruleset.includes(VERDICT_MAP) ? FOR_OLD_NFT : ''}nft list table ${family} ${table} >/dev/null 2>&1 || nft "$$1" || \\
 { [ $$? = 139 ] && nft "$$1 ${emptyScope(SCOPE_TABLE)}" >/dev/null; } || \\
 { echo "$$${variable}" >&2; exit 1; }' sh '\\
 ${lines.join('')}'

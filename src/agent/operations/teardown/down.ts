@@ -12,7 +12,11 @@ import { readLeaseCache } from '../../../cluster/state/leases/lease-cache.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { readAgentOptions, resolveAgentOptions } from '../../../config/agent-options.ts';
 import { WindowChecks } from '../../../dataplane/fast-path/window-checks.ts';
-import { BootFilter, NetworksBootFilter } from '../../../dataplane/firewall/drivers/boot-filter.ts';
+import {
+  BootFilter,
+  NetworksBootFilter,
+  SubnetBootFilter,
+} from '../../../dataplane/firewall/drivers/boot-filter.ts';
 import type { FirewallRemains } from '../../../dataplane/firewall/firewall.ts';
 import { HostFirewall } from '../../../dataplane/firewall/host-firewall.ts';
 import type { HostInterfaces } from '../../../dataplane/firewall/inspection/routing-zones.ts';
@@ -51,7 +55,13 @@ import { dataFiles, lockDirectory } from '../../membership/data-directory.ts';
 import { foundFile } from '../../network/resources.ts';
 import { removeDockerNetworks } from './network-teardown.ts';
 import { purgeDataDirectory } from './purge.ts';
-import { manualSteps, programSteps, type RemovalSteps, removeSpentRecord } from './removal-steps.ts';
+import {
+  manualSteps,
+  programSteps,
+  type RemovalSteps,
+  removalCommands,
+  removeSpentRecord,
+} from './removal-steps.ts';
 
 /**
  * Removes tsflannel's routes, devices, rules and files from this host, and nothing else. Fails on the directory lock
@@ -155,6 +165,7 @@ async function removeNetwork(
     stays.push(
       ...remains.forwards.map((family) => forwardingText(family, steps)),
       ...(await keepIngressFilter(system, kernel, kept)),
+      ...(await keepSubnetFilter(system, kernel, kept)),
       ...(await keepBridgeFilter(system, kernel, kept, isTrusted)),
     );
     if (isUninstalling) await removeSpentRecord(system, runDir);
@@ -286,12 +297,41 @@ async function keepIngressFilter(
     return hasPolicy ? [policyStays(steps)] : ingressFilterTexts(openBridges, runtime, steps);
   }
   if (!isService || !bootFilter.exists()) return [];
-  // Docker makes the devices of its networks when it starts. Without docker0 it has not started, so its networks are
-  // unknown.
-  const { links } = await kernel.read();
-  if (!links.some(({ name }) => name === 'docker0')) return [unknownNetworks(bootFilter.path, steps)];
+  if (!(await hasDockerStarted(kernel))) return [unknownNetworks(bootFilter.path, steps)];
   await bootFilter.remove();
   return [];
+}
+
+/** Keeps the drop-in that restores the subnet filter at boot for as long as that filter stays. Returns the texts for the user. */
+async function keepSubnetFilter(
+  { environment, root }: System,
+  kernel: HostKernel,
+  { remains: { filteredSubnets = [] }, runtime }: KeptRules,
+): Promise<readonly string[]> {
+  const bootFilter = new SubnetBootFilter(root);
+  const isService = engineSocket(environment, root).path === DEFAULT_SOCKET;
+  if (filteredSubnets.length > 0) {
+    if (isService) await bootFilter.write(filteredSubnets);
+    const subnets = filteredSubnets.map(({ subnet }) => subnet).join(', ');
+    const commands = removalCommands([`ip6 ${NFT_TABLE}`], isService ? [bootFilter] : []);
+    return [
+      `Kept the nftables table ip6 ${NFT_TABLE}, which blocks external hosts from the containers in ${subnets}, because ` +
+        `${runtime.name} does not filter IPv6. Once no ${runtime.name} network has that subnet, remove it with ${commands}.`,
+    ];
+  }
+  if (!isService || !bootFilter.exists()) return [];
+  if (!(await hasDockerStarted(kernel)))
+    return [
+      `Kept ${bootFilter.path}: Docker has not started since the last boot, and may still have this host's IPv6 ` +
+        `subnet. If no Docker network has it, run ${removalCommands([], [bootFilter])}.`,
+    ];
+  await bootFilter.remove();
+  return [];
+}
+
+/** Whether Docker has started since the boot. Until then its networks have no devices, and so are unknown. */
+async function hasDockerStarted(kernel: HostKernel): Promise<boolean> {
+  return (await kernel.read()).links.some(({ name }) => name === 'docker0');
 }
 
 /** Keeps the filter that closes named networks at boot for as long as Docker or the cluster has one. Returns the texts for the user. */
@@ -312,7 +352,7 @@ async function keepBridgeFilter(
     ];
   }
   if (isTrusted || !isService || !bootFilter.exists()) return [];
-  if (runtime.name === 'Docker' && !(await kernel.read()).links.some(({ name }) => name === 'docker0'))
+  if (runtime.name === 'Docker' && !(await hasDockerStarted(kernel)))
     return [
       `Kept ${bootFilter.path}: Docker has not started since the last boot and may still have ` +
         `named networks. ${steps.unknownNetworks(steps.bridgeFilter())}`,

@@ -39,13 +39,8 @@ export async function manualSteps(system: System, runDir: string, runtime: Runti
   const networks = new NetworksBootFilter(system.root, runtime);
 
   function commands(names: readonly string[], dropIns: readonly { readonly path: string }[]): string {
-    const files = dropIns.map(({ path }) => path).filter(existsSync);
     const tables = present.filter((table) => names.some((name) => table.endsWith(` ${name}`)));
-    const parts = [
-      ...(files.length > 0 ? [`rm ${files.join(' ')}`, 'systemctl daemon-reload'] : []),
-      ...tables.map((table) => `nft delete table ${table}`),
-    ];
-    return `"${parts.join(' && ')}"`;
+    return removalCommands(tables, dropIns);
   }
 
   const record = (await needsRecord(system, runDir)) ? `, as does their record in ${runDir}` : '';
@@ -59,6 +54,19 @@ export async function manualSteps(system: System, runDir: string, runtime: Runti
     forwarding: `Both last until the next reboot${record}.`,
     unknownNetworks: (quoted) => `If "docker network ls" shows none of tsflannel's, run ${quoted}.`,
   };
+}
+
+/** The quoted commands that delete these tables, given with their families, and those of the drop-ins that exist. */
+export function removalCommands(
+  tables: readonly string[],
+  dropIns: readonly { readonly path: string }[],
+): string {
+  const files = dropIns.map(({ path }) => path).filter(existsSync);
+  const parts = [
+    ...(files.length > 0 ? [`rm ${files.join(' ')}`, 'systemctl daemon-reload'] : []),
+    ...tables.map((table) => `nft delete table ${table}`),
+  ];
+  return `"${parts.join(' && ')}"`;
 }
 
 /** Deletes found.json, unless it still protects the host. */

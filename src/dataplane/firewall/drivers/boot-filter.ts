@@ -24,6 +24,7 @@ import {
 import { usesSnap } from '../../../runtime/startup/snap.ts';
 import type { VxlanId } from '../rules/config.ts';
 import { ingressFilterRuleset, NFT_TABLE } from '../rules/main/ingress-filter.ts';
+import { type FilteredSubnet, subnetFilterTables } from '../rules/main/subnet-filter.ts';
 import { bridgeFilterTable, ISOLATION_TABLE } from '../rules/networks/bridge-filter.ts';
 import { findVxlanId } from '../rules/networks/tunnel-filter.ts';
 import { EGRESS_TABLE } from '../rules/restricted/egress.ts';
@@ -109,6 +110,27 @@ export class BootFilter extends DropInFile {
   async readBridges(): Promise<readonly string[]> {
     const [, names = ''] = /\boifname (.*?) iifname /.exec(await this.readRuleset()) ?? [];
     return [...names.matchAll(/"([^"]+)"/g)].map(([, name = '']) => name.replace(/\\\*$/, '*'));
+  }
+}
+
+/** Loads the subnet filter. Its name sorts before that of `BootFilter`, whose table would keep it from loading. */
+export class SubnetBootFilter extends DropInFile {
+  /** `root` replaces the file system's root in tests. */
+  constructor(root = '/') {
+    super(root, 'tsflannel-filter6', DOCKER);
+  }
+
+  /** Idempotent. Removes the drop-in if there are no subnets. */
+  async write(filtered: readonly FilteredSubnet[]): Promise<void> {
+    const [table] = subnetFilterTables(filtered);
+    if (table === undefined) return void (await this.remove());
+    await this.install({
+      comment: `# Created by tsflannel: blocks external hosts from the containers' IPv6 subnet while no agent runs, because Docker
+# has no IPv6 firewall rules. Delete this file once no Docker network has that subnet.`,
+      table: NFT_TABLE,
+      family: 'ip6',
+      ruleset: tableText(NFT_TABLE, table),
+    });
   }
 }
 

@@ -10,6 +10,7 @@ import { FAMILIES, type Ip } from '../../../lib/net/ip.ts';
 import {
   boolean,
   canonicalJson,
+  cidr,
   ip,
   list,
   nullable,
@@ -21,6 +22,7 @@ import {
 } from '../../../lib/text/strict-json.ts';
 import { RULE_PLACES, type SeenRules } from '../inspection/docker-rules.ts';
 import { BASELINE_ENTRIES_MAX, type Baseline } from '../inspection/routing-zones.ts';
+import { CLOSED_SUBNETS_MAX, type ClosedSubnets } from '../rules/main/subnet-filter.ts';
 
 export const OBSERVED_FILE = 'observed.json';
 const FORMAT_VERSION = 1;
@@ -31,6 +33,8 @@ export interface Observed {
   readonly baseline: Baseline | null;
   /** Where Docker has had rules; null until it has responded. */
   readonly docker: SeenRules | null;
+  /** The subnets that stay closed after `down`. Only in IPv6, and left out by versions up to 1.2. */
+  readonly closed?: ClosedSubnets;
 }
 
 /** A peer that sends from other MACs than ARP gives for its address. */
@@ -53,6 +57,7 @@ const entries = list(string, BASELINE_ENTRIES_MAX);
 const observed = openObject({
   baseline: nullable(openObject({ interfaces: entries, rules: entries, sourceNat: optional(entries) })),
   docker: nullable(openObject({ run: string, places: list(oneOf(...RULE_PLACES), RULE_PLACES.length) })),
+  closed: optional(openObject({ network: cidr, subnets: list(cidr, CLOSED_SUBNETS_MAX) })),
 });
 const observedFile = openObject({
   formatVersion: oneOf(FORMAT_VERSION),
@@ -80,7 +85,7 @@ export async function readObserved(path: string, bootId: string): Promise<Observ
 
 /** Writes observed.json, or removes it if nothing is observed. */
 export async function writeObserved(path: string, bootId: string, all: Observations): Promise<void> {
-  const hasFamily = FAMILIES.some((f) => all[f].baseline !== null || all[f].docker !== null);
+  const hasFamily = FAMILIES.some((f) => all[f].baseline || all[f].docker || all[f].closed);
   const isNeeded = hasFamily || all.varyingPeers.length > 0;
   await new StateFile(path, FORMAT).write(
     isNeeded ? { formatVersion: FORMAT_VERSION, bootId, ...all } : null,

@@ -412,7 +412,7 @@ describe('removing the host firewall', () => {
       ...['nft --stateless', 'nft -f', 'nft --stateless'],
       ...['ip6tables-save', 'nft --stateless', 'ip6tables -m', 'ip6tables-legacy-save'],
       ...[...sourceNatOf('ip6tables'), 'nft --stateless'],
-      ...['nft --stateless', 'nft --stateless', 'nft --stateless'],
+      ...['nft --stateless', 'nft --stateless', 'nft --stateless', 'nft --stateless'],
     ]);
     expect([host.filter, host.nft]).toEqual([before, null]);
     expect(() => readFileSync(foundFile)).toThrow('ENOENT');

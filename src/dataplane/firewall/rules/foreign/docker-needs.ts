@@ -38,7 +38,7 @@ export interface DockerNeeds extends TableNeeds {
   readonly problems: readonly Problem[];
 }
 
-/** The rules that are needed with this Docker. `turnedOn` is true if it was we who turned forwarding on. */
+/** The rules that are needed with this Docker. `turnedOn` is true if tsflannel turned forwarding on, also in an earlier boot. */
 export function dockerNeeds(
   { engine, forwardRules, ipMasq }: FirewallConfig,
   family: FirewallFamily,

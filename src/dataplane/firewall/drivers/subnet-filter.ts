@@ -1,0 +1,74 @@
+/**
+ * Finds the IPv6 subnets that need the subnet filter, and keeps the drop-in that loads it at boot. A subnet that an agent
+ * has closed stays closed after a boot without an agent, although it is then Docker that turns forwarding on.
+ */
+
+import type { Family } from '../../../lib/net/ip.ts';
+import type { HostInterfaces } from '../inspection/routing-zones.ts';
+import { type FirewallConfig, familyOf } from '../rules/config.ts';
+import {
+  type ClosedSubnets,
+  closedSubnetsIn,
+  type FilteredSubnet,
+  SUBNET_FILTER_CHAIN,
+  subnetsToFilter,
+  withOwnSubnets,
+} from '../rules/main/subnet-filter.ts';
+import type { SubnetBootFilter } from './boot-filter.ts';
+import type { FamilyDrivers } from './family-drivers.ts';
+
+export class SubnetFilter {
+  readonly #families: Readonly<Record<Family, FamilyDrivers>>;
+  readonly #bootFilter: SubnetBootFilter | null;
+  /** What the subnet filter closed before this agent's first pass, which replaces it. */
+  #inherited: { readonly closed: ClosedSubnets | undefined } | null = null;
+
+  constructor(families: Readonly<Record<Family, FamilyDrivers>>, bootFilter: SubnetBootFilter | null) {
+    this.#families = families;
+    this.#bootFilter = bootFilter;
+  }
+
+  /**
+   * Reads the subnets that the kernel's main table closes. An agent's ingress filter counts only with `isOurForwarding`,
+   * because it may exist for other reasons.
+   */
+  async readClosed(isOurForwarding: boolean): Promise<ClosedSubnets | undefined> {
+    const table = await this.#families[6].main.claim.inspect();
+    return isOurForwarding || table.hasChain(SUBNET_FILTER_CHAIN) ? closedSubnetsIn(table.rules) : undefined;
+  }
+
+  /** The subnets that an agent with this configuration keeps closed. `recorded` are those of its earlier passes. */
+  async wanted(
+    config: FirewallConfig,
+    recorded: ClosedSubnets | undefined,
+    isOurForwarding: boolean,
+  ): Promise<ClosedSubnets | undefined> {
+    const family = config.families.find((one) => familyOf(one) === 6);
+    if (family === undefined || config.flannelRules) return undefined;
+
+    this.#inherited ??= { closed: recorded ?? (await this.readClosed(false)) };
+    const earlier = recorded ?? this.#inherited.closed;
+    return isOurForwarding || earlier !== undefined ? withOwnSubnets(earlier, family) : undefined;
+  }
+
+  /** Those of the closed subnets that need the filter, by the rules as last read. */
+  filtered(closed: ClosedSubnets | undefined, interfaces: HostInterfaces): readonly FilteredSubnet[] {
+    const { 4: ipv4, 6: ipv6 } = this.#families;
+    return subnetsToFilter(closed, interfaces, { 4: ipv4.lastRead, 6: ipv6.lastRead });
+  }
+
+  /** Updates the drop-in, for a host that loses its agent without `down`. `down` repeats a write that has failed. */
+  async keepBootFilter(
+    { engine }: FirewallConfig,
+    closed: ClosedSubnets | undefined,
+    interfaces: HostInterfaces,
+  ): Promise<void> {
+    // Docker creates its bridges when it starts. Until then it may have networks that no bridge shows.
+    if (engine === null || engine.isStopped === true) return;
+    try {
+      await this.#bootFilter?.write(this.filtered(closed, interfaces));
+    } catch (error) {
+      if (!(error instanceof Error && 'syscall' in error)) throw error;
+    }
+  }
+}
