@@ -24,11 +24,12 @@ const HOSTS = ['a', 'b', 'c'];
 const LABEL = 'io.tsflannel.service';
 const BR_NETFILTER = 'net.bridge.bridge-nf-call-iptables';
 
-const variants = ENGINES.flatMap((engine) =>
-  engine.release === 'sid' || (LONG && engine.release === 'bookworm')
-    ? { engine, version: engine.version }
-    : [],
-);
+/** The newest engine runs with containerd's image store, which is the default from Docker 29 on. */
+const variants = ENGINES.flatMap((engine) => {
+  const isNewest = engine === ENGINES.at(-1);
+  if (!isNewest && !(LONG && engine.release === 'bookworm')) return [];
+  return { engine: { ...engine, hasContainerdStore: isNewest }, version: engine.version };
+});
 
 describe.each(variants)('services on Docker $version', ({ engine }) => {
   let host: Named<GuideHost>;
@@ -39,6 +40,11 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     writeShop(lab.directory);
     host = await composeHosts(lab, engine, ROUTER);
     await host('a').shell('tsflannel network create shop --timeout 60s');
+  });
+
+  test('the engine has the intended image store', async () => {
+    const status = await host('a').shell("docker info --format '{{.DriverStatus}}'");
+    expect(status.includes('io.containerd.snapshotter')).toBe(engine.hasContainerdStore);
   });
 
   const compose = (on: string, line: string): Promise<string> =>

@@ -22,7 +22,7 @@ export async function createSite(lab: Lab, voterCount: number, release: string |
   await lan.ip(`address add 10.99.1.1/24 dev ${lan.bridge}`);
   const history = new History(join(lab.directory, 'records'));
   const servers = await Promise.all(
-    ENGINES.map(async (engine, place) => {
+    ENGINES.slice(-3).map(async (engine, place) => {
       const address = `10.99.1.${11 + place}/24`;
       const host = await lab.host('abc'.charAt(place), { l2: lan, address, gateway: '10.99.1.1' });
       const server = await Server.create(host, lan, history);

@@ -3,11 +3,11 @@
  * touches no engine of the machine. There is no registry, so the image `busybox` is made from the machine's static busybox.
  * The engine outlives the process that started it, and ends when the lab is removed.
  */
-import { type ChildProcess, spawn } from 'node:child_process';
+import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync, copyFileSync, existsSync, mkdirSync, openSync, readFileSync, symlinkSync } from 'node:fs';
 import { get } from 'node:http';
-import { delimiter, join } from 'node:path';
+import { delimiter, join, resolve } from 'node:path';
 import { json } from 'node:stream/consumers';
 import { type RunOptions, run, tryRun } from '../command.ts';
 import { eventually } from '../eventually.ts';
@@ -73,24 +73,45 @@ export interface Engine {
   stop(): Promise<void>;
 }
 
-/** An engine of Debian that deploy/prepare/prepare.sh has unpacked; nothing of it is installed. */
+/** An engine of Debian that deploy/prepare/prepare.sh has unpacked, or the extra one; nothing of it is installed. */
 export interface DebianEngine {
   readonly release: string;
   /** The version, such as `28.5.2`; `missing` if the engine was not unpacked. */
   readonly version: string;
   /** The directories of dockerd and its tools. They come before the machine's PATH, which has runc. */
   readonly path: readonly string[];
+  /** Makes `startEngine` use containerd's image store, which needs Docker 28 and is the default of 29. */
+  readonly hasContainerdStore?: boolean;
 }
 
 const DEBIAN_ENGINES = '/var/cache/tsflannel-engines';
 
-/** The Docker engines of Debian's releases, oldest first. */
-export const ENGINES: readonly DebianEngine[] = ['bookworm', 'trixie', 'sid'].map((release) => {
+/** The Docker engines of Debian's releases, oldest first, and then the one in the folder TSFLANNEL_TEST_DOCKER. */
+export const ENGINES: readonly DebianEngine[] = [
+  ...['bookworm', 'trixie', 'sid'].map(debianEngine),
+  ...extraEngine(process.env['TSFLANNEL_TEST_DOCKER']),
+];
+
+function debianEngine(release: string): DebianEngine {
   const root = join(DEBIAN_ENGINES, release);
   const file = join(root, 'version');
   const [version = 'missing'] = existsSync(file) ? readFileSync(file, 'utf8').split('+') : [];
   return { release, version, path: [join(root, 'usr/sbin'), join(root, 'usr/bin')] };
-});
+}
+
+/** The folder has dockerd and its tools, either directly, as Docker's static archive does, or as unpacked packages. */
+function extraEngine(folder: string | undefined): readonly DebianEngine[] {
+  if (!folder) return [];
+  const path = ['usr/sbin', 'usr/bin', '.'].map((directory) => resolve(folder, directory));
+  const dockerd = path.map((directory) => join(directory, 'dockerd')).find(existsSync);
+  if (dockerd === undefined)
+    throw new Error(
+      `TSFLANNEL_TEST_DOCKER names ${folder}, which has no dockerd, also not in usr/sbin or usr/bin`,
+    );
+
+  const [version = 'unknown'] = /\d+\.\d+\.\d+/.exec(execFileSync(dockerd, ['--version']).toString()) ?? [];
+  return [{ release: 'extra', version, path }];
+}
 
 /**
  * Starts dockerd with these `flags` and with its files in `directory`, and resolves when it answers. Without `which` it
@@ -116,7 +137,8 @@ export async function startEngine(
     ...['env', `PATH=${which === undefined ? path : pathOf({ ...which, path: [...which.path, path] })}`],
     ...['ip', 'netns', 'exec', netns, 'unshare', '--mount', 'sh', '-ec', PREPARE, 'sh', 'dockerd'],
     ...['--data-root', dataRoot, '--exec-root', '/run/docker', '-p', '/run/docker.pid'],
-    ...['-H', socket, '--storage-driver', 'overlay2', '--cgroup-parent', `/${cgroupOf(directory)}`],
+    ...['-H', socket, '--cgroup-parent', `/${cgroupOf(directory)}`],
+    which?.hasContainerdStore ? '--feature=containerd-snapshotter=true' : '--storage-driver=overlay2',
     ...flags,
   ]);
   const hasEnded = (): boolean => daemon.exitCode !== null || daemon.signalCode !== null;
@@ -133,7 +155,7 @@ export async function startEngine(
     const lastLines = readFileSync(log, 'utf8').split('\n').slice(-20).join('\n');
     throw new Error(`dockerd does not answer at ${socket}:\n${lastLines}`);
   }
-  const client = await clientFor(socket);
+  const client = await clientFor(socket, which?.path ?? []);
   const docker: Engine['docker'] = (args, options) => run([client, '-H', socket, ...args], options);
   if (isFirstStart) await importBusybox(docker, directory);
   const container: Engine['container'] = async (name) => {
@@ -189,9 +211,10 @@ export function pathOf({ release, version, path }: DebianEngine): string {
   );
 }
 
-/** The first `docker` on the PATH that this engine understands. A client works only with engines of about its own age. */
-async function clientFor(socket: string): Promise<string> {
-  for (const client of onPath('docker'))
+/** The first `docker` on the PATH or beside the engine that it understands. A client works only with engines of about its own age. */
+async function clientFor(socket: string, ownPath: readonly string[]): Promise<string> {
+  const own = ownPath.map((directory) => join(directory, 'docker')).filter(existsSync);
+  for (const client of [...onPath('docker'), ...own])
     if ((await tryRun([client, '-H', socket, 'ps'])).code === 0) return client;
   throw new Error(`no docker client on the PATH works with the engine at ${socket}; install docker.io`);
 }
