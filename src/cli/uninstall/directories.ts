@@ -21,7 +21,7 @@ export async function placementObstacles(root: string): Promise<readonly Obstacl
     if ((await entriesOf(directory)).length === 0) continue;
     obstacles.push({
       text: `The Compose project ${project} is spread across hosts, and its data may be on this host only.`,
-      fix: `Follow docs/guides/compose.md#undo-it. If its services and data have moved to other hosts, run "rm -r ${shellWord(directory)}".`,
+      fix: `In the project's directory, run "tsflannel spread --undo" if this host has all its services, or "tsflannel spread --leave" if they have moved to other hosts. If that directory is gone, run "rm -r ${shellWord(directory)}".`,
     });
   }
   return obstacles;
