@@ -32,6 +32,7 @@ import { KernelError } from '../linux/kernel.ts';
 import { PeerEndpoints } from './endpoints/peer-endpoints.ts';
 import type { AnnouncedMacs } from './firewall/peer-bonds.ts';
 import type { FirewallConfig, FirewallEngine } from './firewall/rules/config.ts';
+import type { DockerBridges } from './firewall/rules/foreign/kernel-rules.ts';
 import { isNetworkBridge } from './firewall/rules/networks/bridge-filter.ts';
 import { type FirewallCounters, FirewallPass, type FirewallPassOptions } from './firewall-pass.ts';
 import type { HostState } from './host-state.ts';
@@ -234,6 +235,11 @@ export class DataPlane implements AsyncDisposable {
   /** What this host lacks of iptables; undefined if nothing. */
   get iptablesLacks(): IptablesLack | undefined {
     return this.#options.firewall.iptablesLacks;
+  }
+
+  /** What the table of Docker's nftables backend does to packets for containers. */
+  get dockerBridges(): DockerBridges | null | undefined {
+    return this.#options.firewall.dockerBridges;
   }
 
   /** The bytes that this host has relayed between others; null if it does not relay. */

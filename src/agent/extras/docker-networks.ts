@@ -14,6 +14,7 @@ import type { Replica } from '../../cluster/replica/replica.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { isRemoved } from '../../cluster/state/networks/named-network.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
+import { admitsSlice } from '../../dataplane/firewall/rules/foreign/docker-needs.ts';
 import { deadline, untilAborted } from '../../lib/async/deadline.ts';
 import { Worker } from '../../lib/async/worker.ts';
 import { systemReason } from '../../lib/errors.ts';
@@ -64,13 +65,19 @@ const ROUND_PAUSE_MS = 100;
 const PROPOSAL_TIMEOUT_MS = 10_000;
 
 /** The networks of the cluster's state, each with what the data plane has decided for it; null while they are not known. */
-export function wantedNetworks({ snapshot, networks }: DataPlane): readonly WantedNetwork[] | null {
+export function wantedNetworks({
+  snapshot,
+  networks,
+  dockerBridges,
+}: DataPlane): readonly WantedNetwork[] | null {
   if (snapshot === null) return null;
   const placed = new Map(networks.list.map((one) => [one.network.id, one]));
   return (snapshot.networks?.list ?? []).map((network) => {
     const here = placed.get(network.id);
-    if (here?.state === 'isolated' && here.slice !== null)
-      return { network, settings: { slice: here.slice, mtu: here.mtu } };
+    if (here?.state === 'isolated' && here.slice !== null) {
+      const { slice, mtu } = here;
+      return { network, settings: { slice, mtu }, isAdmitted: admitsSlice(dockerBridges, slice) };
+    }
     // A host without a lease has no slice either, but only until it gets one.
     const isImpossible =
       here?.state === 'conflict' ||

@@ -2,6 +2,7 @@
 
 import { SHARED_MAC_FIX } from './container-conclusions.ts';
 import { defineForRaft, list } from './definition.ts';
+import { ACCEPT_MARK_OPTION, DIRECT_ROUTING_OPTION, DIRECT_ROUTING_RISK } from './docker-nftables.ts';
 import { type FixedAddress, fixedAddressFix } from './network-advice.ts';
 import type { RuntimeTerms } from './runtime-terms.ts';
 
@@ -106,7 +107,8 @@ export const DOCKER_NETWORK_PROBLEMS = {
     examples: [IN_USE],
     text: ({ name, containers }) =>
       `Network ${name} was created before Docker switched to its nftables backend, which drops traffic from other hosts to its containers: ${list(containers)}.`,
-    fix: recreateContainers,
+    fix: (facts, runtime) =>
+      `${recreateContainers(facts, runtime)} Or set ${ACCEPT_MARK_OPTION} and ${DIRECT_ROUTING_OPTION} in ${runtime.configFile}, and restart Docker. ${DIRECT_ROUTING_RISK}`,
   }),
   'network-mtu-changed': defineForRaft({
     title: 'The MTU of a Docker network is too large',

@@ -3,6 +3,7 @@
 import { shortList } from '../../lib/errors.ts';
 import { cidrBase, hostCidr, toCidr } from '../../lib/net/cidr.ts';
 import { define, list } from './definition.ts';
+import { DIRECT_ROUTING_OPTION, DIRECT_ROUTING_RISK } from './docker-nftables.ts';
 import {
   type FirewalldSteps,
   forwardingAdvice,
@@ -186,13 +187,13 @@ export const FIREWALL_PROBLEMS = {
     title: "Docker's nftables backend drops container traffic",
     severity: 'error',
     check: 'D04',
-    examples: [{ subnet: '10.5.1.0/24', options: ['"allow-direct-routing": true'] as readonly string[] }],
+    examples: [{ subnet: '10.5.1.0/24', options: [DIRECT_ROUTING_OPTION] as readonly string[] }],
     text: ({ subnet }) =>
       `Docker's nftables backend drops traffic from other hosts to the containers in ${subnet}, and rules in other tables cannot override that.`,
     fix: ({ options }, terms) =>
       isKubernetes(terms)
-        ? `On the node, set ${options.join(' and ')} in Docker's daemon.json and restart Docker.`
-        : `Set ${options.join(' and ')} in ${terms.configFile} and restart Docker, or move the containers to the network that "tsflannel docker-opts --apply" creates.`,
+        ? `On the node, set ${options.join(' and ')} in Docker's daemon.json and restart Docker. ${DIRECT_ROUTING_RISK}`
+        : `Set ${options.join(' and ')} in ${terms.configFile} and restart Docker, or move the containers to the network that "tsflannel docker-opts --apply" creates. ${DIRECT_ROUTING_RISK}`,
   }),
   'firewall-missing': define({
     title: "tsflannel's firewall rules are missing",

@@ -104,7 +104,7 @@ async function apply(
       `--apply does nothing with --format ${format}.`,
       'Use it alone for a Docker network, with --format dropin for docker0, or with --format cni for pods.',
     );
-  const { applyDropIn, applyNetwork, rememberNetwork, requireSeparateBip } = await import(
+  const { applyDropIn, applyNetwork, checkEngine, rememberNetwork, requireSeparateBip } = await import(
     '../docker/docker-apply.ts'
   );
   const { dropInWarnings, requireFittingSettings } = await import('../docker/drop-in-checks.ts');
@@ -122,7 +122,8 @@ async function apply(
   if (document.applied !== 'dropin') return;
   // The drop-in is written, so unreadable options must not make the command fail.
   const agentOptions = await storedOptions(places.dataDir).catch(() => ({ iptablesForwardRules: true }));
-  for (const warning of await dropInWarnings(unit, options, addresses, agentOptions))
+  const backend = (await checkEngine(environment))?.firewallBackend;
+  for (const warning of await dropInWarnings(unit, options, addresses, agentOptions, backend))
     context.output.remark(`Warning: ${warning.text}\n${warning.fix}`);
   const { formerAddressWarnings } = await import('../docker/address-dependents.ts');
   for (const warning of await formerAddressWarnings(environment, options, addresses))

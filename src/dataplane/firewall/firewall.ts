@@ -6,6 +6,7 @@ import type { IptablesLack } from '../../linux/firewall/iptables/iptables-text.t
 import type { Outcome } from '../../linux/firewall/outcome.ts';
 import type { Ruleset } from './inspection/evaluator.ts';
 import type { FirewallConfig, FirewallNetwork } from './rules/config.ts';
+import type { DockerBridges } from './rules/foreign/kernel-rules.ts';
 import type { FilteredSubnet } from './rules/main/subnet-filter.ts';
 
 export interface Firewall {
@@ -15,6 +16,8 @@ export interface Firewall {
   readonly protection: Protection;
   /** What this host lacked of iptables when its rules were last read; undefined if nothing. */
   readonly iptablesLacks?: IptablesLack | undefined;
+  /** The IPv4 table of Docker's nftables backend as last read; null if there was none. */
+  readonly dockerBridges?: DockerBridges | null;
   /** Checks the firewall tools and changes nothing. Throws TsflannelError if one is missing or does not work here. */
   check(): Promise<void>;
   /**

@@ -58,6 +58,7 @@ import type { HostInterfaces } from './inspection/routing-zones.ts';
 import { Removal } from './removal.ts';
 import { findForeignBridges } from './rules/common/bridged-frames.ts';
 import { type FirewallConfig, familyOf, localNetworks } from './rules/config.ts';
+import type { DockerBridges } from './rules/foreign/kernel-rules.ts';
 import { type FilterFound, NOTHING_MISSING } from './rules/iptables/iptables-filter.ts';
 import { findLocalBridges } from './rules/main/local-bridges.ts';
 import { withNetworks } from './rules/variants.ts';
@@ -233,6 +234,10 @@ export class HostFirewall implements Firewall {
     // IPv4 speaks for the host. But the CNI configuration has to know of modules that either family lacks.
     if (ipv6 === 'modules') return ipv6;
     return ipv4 ?? (hasIpv4 ? undefined : ipv6);
+  }
+
+  get dockerBridges(): DockerBridges | null {
+    return this.#families[4].lastRead.docker;
   }
 
   get protection(): Protection {

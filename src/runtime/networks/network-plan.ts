@@ -23,6 +23,8 @@ export interface WantedNetwork {
    * `impossible` if the range conflicts with something on this host or has no slice for it, or if the rules were refused.
    */
   readonly settings: { readonly slice: Cidr; readonly mtu: number } | 'pending' | 'impossible';
+  /** Whether the options of Docker's nftables backend pass the traffic of other hosts, so that the network need not be open. */
+  readonly isAdmitted?: boolean;
 }
 
 export interface DockerContents extends Pick<EngineInfo, 'firewallBackend' | 'isRootless'> {
@@ -103,7 +105,7 @@ type Verdict = Omit<NetworkPlan, 'id' | 'name'>;
 
 function planNetwork(
   clusterId: string,
-  { network, settings }: WantedNetwork,
+  { network, settings, isAdmitted = false }: WantedNetwork,
   docker: DockerContents,
 ): Verdict {
   const managed = managedNetworks(clusterId, docker.networks);
@@ -134,7 +136,7 @@ function planNetwork(
     return { state: 'failed', ...(isUnused && { step: { action: 'remove', existing } }), problems: [] };
   }
   const spec = { network, clusterId, ...settings };
-  if (existing !== undefined) return planExisting(spec, existing, docker);
+  if (existing !== undefined) return planExisting(spec, existing, docker, isAdmitted);
   const predecessor = managed.find((one) => one.name === name || overlaps(one));
   if (predecessor === undefined) return { state: 'pending', step: { action: 'create', spec }, problems: [] };
   // An earlier network of this name or range has to go first. Its own plan reports the containers that prevent that.
@@ -148,7 +150,12 @@ function planRemoval(existing: EngineNetwork, users: readonly NetworkContainer[]
   return { state: 'removing', problems: [problem('network-removal-blocked', facts)] };
 }
 
-function planExisting(spec: BridgeNetwork, existing: EngineNetwork, docker: DockerContents): Verdict {
+function planExisting(
+  spec: BridgeNetwork,
+  existing: EngineNetwork,
+  docker: DockerContents,
+  isAdmitted: boolean,
+): Verdict {
   const { slice, mtu } = spec;
   const { name, labels } = existing;
   const users = containersOn(existing, docker);
@@ -161,7 +168,7 @@ function planExisting(spec: BridgeNetwork, existing: EngineNetwork, docker: Dock
     return { state: 'pending', step: { action: 'remove', existing }, problems: [] };
   if (!hasSlice)
     return { state: 'failed', problems: [problem('network-slice-changed', { name, slice, containers })] };
-  if (needsOpen && !isOpen(existing))
+  if (needsOpen && !isOpen(existing) && !isAdmitted)
     return { state: 'failed', problems: [problem('network-backend-changed', { name, containers })] };
   if (isHarmed) {
     const facts = { name, options: harmfulOptions(existing), containers };

@@ -1,5 +1,6 @@
 /** Looks up a setting of dockerd, which may be in daemon.json or on the command line. Pure. */
 import type { SettingConflict } from '../../api/problems/docker-start.ts';
+import type { EngineInfo } from '../engine/engine.ts';
 import { optionValues } from './daemon-arguments.ts';
 
 export interface DaemonSettings {
@@ -35,6 +36,21 @@ export function valuesOf({ words, file, keys }: DaemonSettings, key: string): re
 
 export function isOff(settings: DaemonSettings, key: string): boolean {
   return /^(0|f|false)$/i.test(valuesOf(settings, key).at(-1)?.value ?? '');
+}
+
+/** Whether a switch is on. On the command line it needs no value. */
+export function isOn(settings: DaemonSettings, key: string): boolean {
+  return (
+    settings.words.includes(`--${key}`) || /^(1|t|true)$/i.test(valuesOf(settings, key).at(-1)?.value ?? '')
+  );
+}
+
+/** Whether Docker uses its nftables backend after its next start. Without a setting, the `current` backend is its default. */
+export function usesNftables(
+  settings: DaemonSettings,
+  current: EngineInfo['firewallBackend'] | undefined,
+): boolean {
+  return (valuesOf(settings, 'firewall-backend').at(-1)?.value || current) === 'nftables';
 }
 
 /** A JSON value as the command line has it: one text for each item of a list, and `NAME=VALUE` for each field of an object. */

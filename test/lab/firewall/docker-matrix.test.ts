@@ -107,7 +107,9 @@ test('unconfigured Docker 29 with the nftables backend blocks containers, and th
       code: 'docker-nftables-drops',
       severity: 'error',
       text: "Docker's nftables backend drops traffic from other hosts to the containers in 10.5.2.0/24, and rules in other tables cannot override that.",
-      fix: 'Set "bridge-accept-fwmark": "0x40000000/0x40000000" and "allow-direct-routing": true in /etc/docker/daemon.json and restart Docker, or move the containers to the network that "tsflannel docker-opts --apply" creates.',
+      fix: expect.stringContaining(
+        'Set "bridge-accept-fwmark": "0x40000000/0x40000000" and "allow-direct-routing": true in /etc/docker/daemon.json and restart Docker, or move the containers to the network that "tsflannel docker-opts --apply" creates. Whenever',
+      ),
     },
   ]);
 });

@@ -8,6 +8,7 @@ import type {
   FirewallFamily,
   FirewallNetworks,
 } from '../../../src/dataplane/firewall/rules/config.ts';
+import { admitsSlice } from '../../../src/dataplane/firewall/rules/foreign/docker-needs.ts';
 import { internetChecksum } from '../../../src/lib/net/checksum.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
@@ -15,6 +16,7 @@ import type { Mac } from '../../../src/lib/net/mac.ts';
 import type { Exec } from '../../../src/linux/firewall/exec.ts';
 import { NftablesCounters } from '../../../src/linux/netlink/firewall/nftables.ts';
 import { udpPacket } from '../../support/lab/crafted-packets.ts';
+import { startNftablesDocker } from '../../support/lab/docker-rules.ts';
 import { inNamespace } from '../../support/lab/in-namespace.ts';
 import type { Container, Host, Lab } from '../../support/lab/lab.ts';
 import {
@@ -132,6 +134,26 @@ test('networks of different sizes are connected within, and apart from each othe
   expect(await arrives({ from: a.large, to: a.small, destination: a.small.address }, false)).toBe(false);
   await iptables(a.host, 'nft', '-D FORWARD -j ACCEPT');
 });
+
+test.each([
+  ['both options', { hasOptions: true }, true],
+  ['no option', { hasOptions: false }, false],
+  ['only the mark', { hasOptions: true, routesDirectly: false }, false],
+  ['only direct routing', { hasOptions: true, acceptedMark: null }, false],
+  ['another mark', { hasOptions: true, acceptedMark: 2 }, false],
+])(
+  "with %s of Docker's nftables backend, the verdict on a protected network agrees with its packets",
+  async (_, options, passes) => {
+    const { bridge: device, range: subnet } = NETWORKS.large;
+    const container = a.large.address;
+    await startNftablesDocker(a.host, { subnet, container, device }, { ...options, isUnprotected: false });
+    onTestFinished(async () => void (await a.host.run(['nft', 'delete', 'table', 'ip', 'docker-bridges'])));
+    await a.firewall.apply(configOf(a));
+
+    expect(await arrives({ from: b.large, to: a.large, destination: container }, passes)).toBe(passes);
+    expect(admitsSlice(a.firewall.dockerBridges, toCidr('10.6.1.0/24'))).toBe(passes);
+  },
+);
 
 test("networks are isolated on a kernel without nftables' arp family", async () => {
   const tools = toolsOf(a.host, 'nft');

@@ -118,6 +118,9 @@ export async function startDocker(
 export interface NftablesOptions {
   /** Whether daemon.json has `bridge-accept-fwmark` and `allow-direct-routing`. */
   readonly hasOptions: boolean;
+  /** These two replace one of the options. */
+  readonly acceptedMark?: number | null;
+  readonly routesDirectly?: boolean;
   /** Whether the network's gateway mode is nat-unprotected. */
   readonly isUnprotected: boolean;
 }
@@ -129,10 +132,12 @@ export interface NftablesOptions {
 export async function startNftablesDocker(
   host: Host,
   { subnet, container, device = 'docker0' }: Bridge,
-  { hasOptions, isUnprotected }: NftablesOptions,
+  options: NftablesOptions,
 ): Promise<void> {
+  const { hasOptions, isUnprotected } = options;
+  const { acceptedMark = hasOptions ? 0x4000_0000 : null, routesDirectly = hasOptions } = options;
   const dropDirect = `ip daddr ${container} iifname != "${device}" counter drop comment "DROP DIRECT ACCESS"`;
-  const acceptMark = 'meta mark and 1073741824 == 1073741824 counter accept comment "ALLOW FW MARK"';
+  const acceptMark = `meta mark and ${acceptedMark} == ${acceptedMark} counter accept comment "ALLOW FW MARK"`;
   const last = isUnprotected
     ? 'counter accept comment "UNPROTECTED"'
     : 'counter drop comment "UNPUBLISHED PORT DROP"';
@@ -164,11 +169,11 @@ export async function startNftablesDocker(
     }
     chain raw-PREROUTING {
       type filter hook prerouting priority raw; policy accept;
-      ${hasOptions || isUnprotected ? '' : dropDirect}
+      ${routesDirectly || isUnprotected ? '' : dropDirect}
     }
     chain filter-forward-in__${device} {
       ct state established,related counter accept
-      ${hasOptions ? acceptMark : ''}
+      ${acceptedMark === null ? '' : acceptMark}
       iifname "${device}" counter accept comment "ICC"
       ip daddr ${container} tcp dport { 80, 81 } counter accept
       ${last}

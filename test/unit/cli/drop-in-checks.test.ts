@@ -80,6 +80,26 @@ test.each([
   expect(warnings.map(({ code }) => code)).toEqual(codes);
 });
 
+const MARK = '"bridge-accept-fwmark": "0x40000000/0x40000000"';
+const ROUTING = '"allow-direct-routing": true';
+
+test.each([
+  ['{"firewall-backend": "nftables"}', '', undefined, `${MARK} and ${ROUTING}`],
+  ['{}', '', 'nftables', `${MARK} and ${ROUTING}`],
+  [`{${MARK}}`, '--firewall-backend=nftables', 'iptables', ROUTING],
+  ['{}', '--allow-direct-routing --debug', 'nftables', MARK],
+  [`{${MARK}, ${ROUTING}}`, '', 'nftables', undefined],
+  ['{"firewall-backend": "iptables"}', '', 'nftables', undefined],
+  ['{}', '', 'iptables', undefined],
+] as const)(
+  'daemon.json %s with the options %j and the running backend %s lacks %s',
+  async (json, flags, backend, lacks) => {
+    const unit = unitWith(json, flags);
+    const [warning] = await dropInWarnings(unit, IPV4_OPTIONS, [], { iptablesForwardRules: true }, backend);
+    expect(/^Set (.*) in \S+ and restart Docker.*127\.0\.0\.1/.exec(warning?.fix ?? '')?.[1]).toBe(lacks);
+  },
+);
+
 test('icc=false gets no warning with --iptables-forward-rules=false', async () => {
   const unit = unitWith('{"icc": false}');
   expect(await dropInWarnings(unit, IPV4_OPTIONS, [], { iptablesForwardRules: false })).toEqual([]);

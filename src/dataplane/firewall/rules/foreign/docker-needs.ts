@@ -10,9 +10,10 @@
  */
 
 import { problem } from '../../../../api/problems/catalogue.ts';
+import { ACCEPT_MARK_OPTION, DIRECT_ROUTING_OPTION } from '../../../../api/problems/docker-nftables.ts';
 import type { Problem } from '../../../../api/status.ts';
 import { type Cidr, cidrFamily, cidrsOverlap, parseCidr } from '../../../../lib/net/cidr.ts';
-import { hex, MARKS } from '../../../../linux/firewall/marks.ts';
+import { MARKS } from '../../../../linux/firewall/marks.ts';
 import { NETWORK_DEVICE } from '../../../../runtime/names.ts';
 import {
   containerSubnets,
@@ -27,8 +28,6 @@ import { isNetworkBridge } from '../networks/bridge-filter.ts';
 import type { DockerBridges, IptablesTables, KernelRules } from './kernel-rules.ts';
 import { isPlainRule, type SourceNat } from './source-nat.ts';
 
-/** The mark that we advise users to configure in Docker. Any other mark works as well. */
-const ACCEPT_MARK = `${hex(MARKS.dockerAccepts.value)}/${hex(MARKS.dockerAccepts.mask)}`;
 /** The first major version of Docker that drops packets to containers in iptables' `raw` table. */
 const RAW_DROP_MAJOR = 28;
 
@@ -124,6 +123,17 @@ function directlyRouted(docker: DockerBridges | null): readonly string[] {
     : docker.bridges.filter((bridge) => !isNetworkBridge(bridge));
 }
 
+/**
+ * Whether the options of Docker's nftables backend let other hosts into a named network's slice, even if the network is
+ * protected. The packets of named networks have only tsflannel's own mark, so Docker has to accept that one.
+ */
+export function admitsSlice(docker: DockerBridges | null | undefined, slice: Cidr): boolean {
+  if (!docker?.acceptMark) return false;
+  const { value, mask } = docker.acceptMark;
+  const isDropped = docker.directDrops.some((dst) => cidrsOverlap(dst, slice));
+  return (MARKS.sameNetwork.value & mask) === value && !isDropped;
+}
+
 function problems(
   engine: FirewallEngine | null,
   subnet: Cidr,
@@ -133,10 +143,7 @@ function problems(
   const needsMark = usesSubnet && docker?.dropsUnpublished === true && docker.acceptMark === null;
   const needsRouting = docker?.directDrops.some((dst) => cidrsOverlap(dst, subnet)) === true;
   if (!needsMark && !needsRouting) return [];
-  const options = [
-    ...(docker.acceptMark === null ? [`"bridge-accept-fwmark": "${ACCEPT_MARK}"`] : []),
-    '"allow-direct-routing": true',
-  ];
+  const options = [...(docker.acceptMark === null ? [ACCEPT_MARK_OPTION] : []), DIRECT_ROUTING_OPTION];
   return [problem('docker-nftables-drops', { subnet, options })];
 }
 
