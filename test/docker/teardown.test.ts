@@ -358,14 +358,17 @@ describe.concurrent.each(NFTABLES_CASES)(
     const device = options.isUnprotected ? 'tsfl0' : 'docker0';
     const subnet = `10.5.${number}.0/24`;
     const address = `10.5.${number}.2`;
+    let host: Host;
+    let agent: Agent;
+    let saidByDown: string;
 
     test.sequential('down keeps forwarding, the policy, and an ingress filter where Docker would admit any host', async () => {
-      const host = await makeHost(number);
+      host = await makeHost(number);
       await using engine = new FakeEngine();
       engine.version = { Version: '29.7.2', ApiVersion: '1.52', MinAPIVersion: '1.44' };
       engine.info = { FirewallBackend: { Driver: 'nftables' } };
       engine.networks = [dockerNetwork(device, subnet, options.isUnprotected)];
-      const agent = new Agent(host, executable(), { DOCKER_HOST: `unix://${engine.socket}` });
+      agent = new Agent(host, executable(), { DOCKER_HOST: `unix://${engine.socket}` });
       await externalHost.configure([`route add ${subnet} via ${host.address}`]);
       const startDocker = async (): Promise<void> => {
         await startNftablesDocker(host, { subnet, container: address, device }, options);
@@ -397,9 +400,10 @@ describe.concurrent.each(NFTABLES_CASES)(
       expect(await host.run(['iptables', '-S', 'FORWARD'])).toContain(`-P FORWARD ${policy}\n`);
       await agent.kill();
       await expectReach(box, reach);
-      await onMachine(agent, agent.commandLine(['down']));
+      saidByDown = await onMachine(agent, agent.commandLine(['down']));
       await expectReach(box, reach);
       const afterDown = await hostState(host);
+      expect(saidByDown.includes('ip_forward')).toBe(forwarding === 'off');
 
       await resetHost(host);
       await host.run(['iptables', '--policy', 'FORWARD', policy]);
@@ -411,6 +415,26 @@ describe.concurrent.each(NFTABLES_CASES)(
       expect(withRoutingFilter(afterDown)).toEqual(forwarding === 'off' ? ['iptables'] : []);
       const guards = options.hasOptions || options.isUnprotected ? [bridgeFilter(device)] : [];
       expect(afterDown.filter(isOurs)).toEqual(guards.length === 0 ? [] : [ingressFilterTable('ip', guards)]);
+    });
+
+    if (forwarding === 'on' || policy === 'DROP') return;
+
+    test.sequential('the printed step turns forwarding on for Docker at boot, but not for other machines', async () => {
+      const [step = ''] = /^mkdir .*^END$/ms.exec(saidByDown) ?? [];
+      await onMachine(agent, ['sh', '-ec', step.replace('systemctl daemon-reload', 'true')]);
+      await resetHost(host);
+      await beforeDocker(agent);
+      // A restart of Docker repeats the commands.
+      await beforeDocker(agent);
+      await startNftablesDocker(host, { subnet, container: address, device }, options);
+      expect(await seenAs(externalHost, host.address, PUBLISHED)).toBe(OUTSIDE.address);
+
+      const neighbour = await lab.host(`n${number}`, { l2, address: `10.99.1.${100 + number}/24` });
+      await neighbour.configure([`route add ${OUTSIDE.address} via ${host.address}`]);
+      for (const iface of ['all', 'eth0']) await host.sysctl(`net.ipv4.conf.${iface}.send_redirects`, 0);
+      expect(await isBlocked(neighbour, OUTSIDE.address)).toBe(true);
+      await host.run(['nft', 'delete', 'table', 'ip', 'no-lan-routing']);
+      expect(await seenAs(neighbour, OUTSIDE.address)).toBe(neighbour.address);
     });
   },
 );

@@ -133,7 +133,7 @@ export function sysctlName(path: string): string {
     .join('.');
 }
 
-function acceptRaKey(iface: string): string {
+export function acceptRaKey(iface: string): string {
   return `net/ipv6/conf/${iface}/accept_ra`;
 }
 

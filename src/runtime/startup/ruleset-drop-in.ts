@@ -38,7 +38,7 @@ export function rulesetDropInText(
     .trimEnd()
     .split('\n')
     .filter((line) => line !== '')
-    .map((line) => `  ${escaped(line.replaceAll('\t', '  '))}${/[{;]$/.test(line) ? '' : ';'} \\\n`);
+    .map((line) => `  ${escapedInQuotes(line.replaceAll('\t', '  '))}${/[{;]$/.test(line) ? '' : ';'} \\\n`);
   return `${comment}
 
 [${unit.endsWith('.socket') ? 'Socket' : 'Service'}]
@@ -57,6 +57,6 @@ export function rulesetIn(text: string): string {
 }
 
 /** Escapes text between single quotes in an Exec line. */
-function escaped(text: string): string {
+export function escapedInQuotes(text: string): string {
   return text.replace(/['\\]/g, '\\$&').replace(/[%$]/g, '$&$&');
 }

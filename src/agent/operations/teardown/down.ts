@@ -53,6 +53,7 @@ import { usesTransit } from '../../../services/ports/stale-flows.ts';
 import type { TeardownOptions, TeardownResult } from '../../control/local-api.ts';
 import { dataFiles, lockDirectory } from '../../membership/data-directory.ts';
 import { foundFile } from '../../network/resources.ts';
+import { forwardingNotices } from './forwarding-notice.ts';
 import { removeDockerNetworks } from './network-teardown.ts';
 import { purgeDataDirectory } from './purge.ts';
 import {
@@ -153,6 +154,7 @@ async function removeNetwork(
       broadcastArp: system.broadcastArp,
       interfaces: async () => withBridges(await kernel.interfaces(), transient),
     });
+    const notices = await forwardingNotices(system, runDir, await kernel.interfaces());
     const remains = await firewall.remove(isTrusted);
     if (hadTransit) await system.deleteConntrackEntries(usesTransit, new AbortController().signal);
     if (
@@ -167,6 +169,7 @@ async function removeNetwork(
       ...(await keepIngressFilter(system, kernel, kept)),
       ...(await keepSubnetFilter(system, kernel, kept)),
       ...(await keepBridgeFilter(system, kernel, kept, isTrusted)),
+      ...notices,
     );
     if (isUninstalling) await removeSpentRecord(system, runDir);
   } finally {
