@@ -9,7 +9,6 @@ import { testsAreSteps } from '../support/steps.ts';
 
 const DROP_IN = '/etc/systemd/system/docker.service.d/tsflannel-filter6.conf';
 const NETWORK = '{"Network": "10.5.0.0/16", "EnableIPv6": true, "IPv6Network": "fd05::/48"}';
-const CONTAINER = 'fd05:0:0:1::2';
 
 let root: DebianRoot;
 let external: Host;
@@ -42,11 +41,13 @@ async function reboot(): Promise<void> {
 }
 
 async function expectClosed(): Promise<void> {
+  const format = '{{range .NetworkSettings.Networks}}{{.GlobalIPv6Address}}{{end}}';
+  const address = (await root.shell(`docker inspect --format '${format}' $(docker ps -aq)`)).trim();
   await eventually('the host reaches its container', () =>
-    root.shell(`busybox nc -w 1 ${CONTAINER} 80 </dev/null`),
+    root.shell(`busybox nc -w 1 ${address} 80 </dev/null`),
   );
   expect(await root.shell('sysctl -n net.ipv6.conf.all.forwarding')).toBe('1\n');
-  expect(await isBlocked(external, CONTAINER, 80)).toBe(true);
+  expect(await isBlocked(external, address, 80)).toBe(true);
 }
 
 test('the subnet stays closed after a boot on which the agent does not start', async () => {
@@ -78,6 +79,19 @@ test('down removes the filter and its drop-in once Docker no longer has the subn
   expect(await root.shell('tsflannel down')).toContain('nft delete table ip6 tsflannel');
   await root.shell('docker rm --force $(docker ps -q) && docker network rm tsflannel && tsflannel down');
   expect(await root.shell('nft list tables; ls -R /etc/systemd/system')).not.toMatch(/ip6 tsflannel|filter6/);
+});
+
+test('uninstall closes docker0 for the containers that start later', async () => {
+  await reboot();
+  const said = await root.shell(`
+    tsflannel init --iface eth0 --config /root/network.json --detach
+    tsflannel docker-opts --format dropin --apply
+    systemctl daemon-reload && systemctl restart docker
+    tsflannel uninstall --yes
+    docker run -d busybox /bin/busybox httpd -f`);
+  expect(said).toContain(`"rm ${DROP_IN} && systemctl daemon-reload && nft delete table ip6 tsflannel"`);
+  await expectClosed();
+  await root.shell('docker rm --force $(docker ps -q)');
 });
 
 test("systemd runs the drop-in that down advises for Docker's nftables backend", async () => {

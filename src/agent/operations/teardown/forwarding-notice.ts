@@ -11,6 +11,7 @@ import {
   isDockerBridge,
   lansOf,
 } from '../../../dataplane/firewall/inspection/routing-zones.ts';
+import { deadline } from '../../../lib/async/deadline.ts';
 import { FAMILIES, type Family, ipFamily } from '../../../lib/net/ip.ts';
 import { listTables } from '../../../linux/firewall/exec.ts';
 import { isMatchable } from '../../../linux/firewall/interface-names.ts';
@@ -29,6 +30,8 @@ import { isOff, usesNftables } from '../../../runtime/startup/setting-values.ts'
 import { foundFile } from '../../network/resources.ts';
 
 const TABLE = 'no-lan-routing';
+/** How long a Docker that hangs may delay the removal. */
+const DOCKER_TIMEOUT_MS = 3_000;
 
 /**
  * Returns the notice; none unless Docker uses that backend and only the agent has turned forwarding on.
@@ -44,7 +47,8 @@ export async function forwardingNotices(
   const families = FAMILIES.filter((f) => FORWARDING[f] in sysctls && isUsedByDocker(f, interfaces));
   const [first] = families;
   const unit = new DockerUnit(system.root);
-  if (first === undefined || !(await needsForwarding(system, unit))) return [];
+  // A file of Docker that cannot be read must not stop the removal.
+  if (first === undefined || !(await needsForwarding(system, unit).catch(() => false))) return [];
 
   const baseline = (await records.readObserved())[first].baseline ?? assumedBaseline(interfaces);
   const lans = lansOf(interfaces.links, baseline);
@@ -96,7 +100,7 @@ async function currentBackend(
   try {
     // A connection would make systemd start a stopped Docker.
     if (await isEngineRunning(socket)) {
-      using client = await EngineClient.connect(socket.path);
+      using client = await EngineClient.connect(socket.path, deadline(DOCKER_TIMEOUT_MS));
       return (await readEngineInfo(client)).firewallBackend;
     }
   } catch (error) {

@@ -3,15 +3,18 @@
  * has closed stays closed after a boot without an agent, although it is then Docker that turns forwarding on.
  */
 
+import { cidrContains } from '../../../lib/net/cidr.ts';
 import type { Family } from '../../../lib/net/ip.ts';
-import type { HostInterfaces } from '../inspection/routing-zones.ts';
+import { bridgesBehindPolicy } from '../inspection/docker-rules.ts';
+import { type HostInterfaces, isDockerBridge } from '../inspection/routing-zones.ts';
 import { type FirewallConfig, familyOf } from '../rules/config.ts';
+import { bridgesLeftOpen } from '../rules/foreign/docker-needs.ts';
+import { jumpsToDocker } from '../rules/iptables/iptables-filter.ts';
 import {
   type ClosedSubnets,
   closedSubnetsIn,
   type FilteredSubnet,
   SUBNET_FILTER_CHAIN,
-  subnetsToFilter,
   withOwnSubnets,
 } from '../rules/main/subnet-filter.ts';
 import type { SubnetBootFilter } from './boot-filter.ts';
@@ -51,10 +54,20 @@ export class SubnetFilter {
     return isOurForwarding || earlier !== undefined ? withOwnSubnets(earlier, family) : undefined;
   }
 
-  /** Those of the closed subnets that need the filter, by the rules as last read. */
-  filtered(closed: ClosedSubnets | undefined, interfaces: HostInterfaces): readonly FilteredSubnet[] {
-    const { 4: ipv4, 6: ipv6 } = this.#families;
-    return subnetsToFilter(closed, interfaces, { 4: ipv4.lastRead, 6: ipv6.lastRead });
+  /** The closed subnets on Docker's bridges that nothing else protects without an agent, by the rules as last read. */
+  filtered(closed: ClosedSubnets | undefined, { addresses }: HostInterfaces): readonly FilteredSubnet[] {
+    if (closed === undefined) return [];
+    const ipv6 = this.#families[6].lastRead;
+    const hasDockerRules = ipv6.docker !== null || jumpsToDocker(ipv6.tables.filter);
+    if (hasDockerRules || bridgesLeftOpen(ipv6).length > 0) return [];
+
+    // Docker's IPv4 rules reveal its bridges with unusual names.
+    const named = bridgesBehindPolicy(null, null, this.#families[4].lastRead) ?? [];
+    const ofDocker = addresses.filter(({ iface }) => isDockerBridge(iface) || named.includes(iface));
+    return closed.subnets.flatMap((subnet) => {
+      const bridges = ofDocker.filter(({ ip }) => cidrContains(subnet, ip)).map(({ iface }) => iface);
+      return bridges.length === 0 ? [] : [{ network: closed.network, subnet, bridges }];
+    });
   }
 
   /** Updates the drop-in, for a host that loses its agent without `down`. `down` repeats a write that has failed. */

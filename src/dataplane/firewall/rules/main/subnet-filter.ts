@@ -4,16 +4,10 @@
  * and the routing filter close only in IPv4. It is a chain of the main table, so an agent of any version replaces it. Pure.
  */
 
-import { type Cidr, cidrContains, parseCidr } from '../../../../lib/net/cidr.ts';
-import type { Family } from '../../../../lib/net/ip.ts';
+import { type Cidr, parseCidr } from '../../../../lib/net/cidr.ts';
 import { FORWARD } from '../../../../linux/firewall/hooks.ts';
 import { baseChain, type Chain, type Table } from '../../../../linux/firewall/nft/nft-description.ts';
-import { bridgesBehindPolicy } from '../../inspection/docker-rules.ts';
-import { type HostInterfaces, isDockerBridge } from '../../inspection/routing-zones.ts';
 import { containerSubnets, type FirewallFamily } from '../config.ts';
-import { bridgesLeftOpen } from '../foreign/docker-needs.ts';
-import type { KernelRules } from '../foreign/kernel-rules.ts';
-import { jumpsToDocker } from '../iptables/iptables-filter.ts';
 import { crossing } from './ingress-filter.ts';
 
 export const SUBNET_FILTER_CHAIN = 'tsf-subnet-filter';
@@ -38,24 +32,6 @@ export interface FilteredSubnet {
 export function withOwnSubnets(earlier: ClosedSubnets | undefined, family: FirewallFamily): ClosedSubnets {
   const subnets = new Set([...containerSubnets(family), ...(earlier?.subnets ?? [])]);
   return { network: family.network, subnets: [...subnets].slice(0, CLOSED_SUBNETS_MAX) };
-}
-
-/** Those of the closed subnets that are on a bridge of Docker, and that nothing else would protect without an agent. */
-export function subnetsToFilter(
-  closed: ClosedSubnets | undefined,
-  { addresses }: HostInterfaces,
-  { 4: ipv4, 6: ipv6 }: Readonly<Record<Family, KernelRules>>,
-): readonly FilteredSubnet[] {
-  const hasDockerRules = ipv6.docker !== null || jumpsToDocker(ipv6.tables.filter);
-  if (closed === undefined || hasDockerRules || bridgesLeftOpen(ipv6).length > 0) return [];
-
-  // Docker's IPv4 rules reveal its bridges with unusual names.
-  const named = bridgesBehindPolicy(null, null, ipv4) ?? [];
-  const ofDocker = addresses.filter(({ iface }) => isDockerBridge(iface) || named.includes(iface));
-  return closed.subnets.flatMap((subnet) => {
-    const bridges = ofDocker.filter(({ ip }) => cidrContains(subnet, ip)).map(({ iface }) => iface);
-    return bridges.length === 0 ? [] : [{ network: closed.network, subnet, bridges }];
-  });
 }
 
 /** The chain of the subnet filter; none if there is nothing to close. */
