@@ -94,15 +94,17 @@ test('uninstall closes docker0 for the containers that start later', async () =>
   await root.shell('docker rm --force $(docker ps -q)');
 });
 
-test("systemd runs the drop-in that down advises for Docker's nftables backend", async () => {
+test("docker-opts and uninstall advise on Docker's nftables backend, and systemd runs the advised drop-in", async () => {
   await root.shell('systemctl --quiet disable docker docker.socket');
   await reboot();
   const said = await root.shell(`
     tsflannel init --iface eth0 --detach
     systemctl start docker
     echo '{"firewall-backend": "nftables"}' >/etc/docker/daemon.json
+    tsflannel docker-opts --format dropin --apply 2>&1
     tsflannel uninstall --yes
     echo '{"ip-forward": false}' >/etc/docker/daemon.json`);
+  expect(said).toMatch(/Warning: Docker's nftables backend .*\nSet "bridge-accept-fwmark"/);
   await root.shell(/^mkdir .*^END$/ms.exec(said)?.[0] ?? 'false');
   await reboot();
   await root.shell('systemctl start docker');
