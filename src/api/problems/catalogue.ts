@@ -12,7 +12,7 @@ import { CLOSED_OUTPUT_PROBLEMS } from './closed-output.ts';
 import { CLOSED_PORT_PROBLEMS } from './closed-ports.ts';
 import { CLUSTER_PROBLEMS } from './cluster.ts';
 import { COVERED_HOST_PROBLEMS } from './covered-hosts.ts';
-import type { Definition } from './definition.ts';
+import { andMore, type Definition } from './definition.ts';
 import { DNS_PROBLEMS } from './dns.ts';
 import { DOCKER_PROBLEMS } from './docker.ts';
 import { DOCKER_NETWORK_PROBLEMS } from './docker-networks.ts';
@@ -83,7 +83,7 @@ export function problem<Code extends ProblemCode>(
   facts: FactsOf<Code>,
   terms: PlatformTerms = DOCKER_TERMS,
 ): Problem {
-  const { severity, text, fix, peers, containers } = CATALOGUE[code];
+  const { severity, text, fix, peers, containers, traits } = CATALOGUE[code];
   const created = {
     code,
     severity: typeof severity === 'string' ? severity : severity(facts),
@@ -91,6 +91,7 @@ export function problem<Code extends ProblemCode>(
     fix: fix(facts, terms),
     ...(peers && { peers: peers(facts) }),
     ...(containers && { containers: containers(facts) }),
+    ...(traits && { traits: traits(facts) }),
   } as Problem;
   ORIGINS.set(created, { code, facts });
   return created;
@@ -114,6 +115,12 @@ export function fixNeedsAgent(found: Problem): boolean {
 function needsAgent<Code extends ProblemCode>(code: Code, facts: FactsOf<Code>): boolean {
   const { fixNeedsAgent: flag = false } = CATALOGUE[code];
   return typeof flag === 'boolean' ? flag : flag(facts);
+}
+
+/** A problem's text without its number of similar cases. Like `inTermsOf`, this takes the object that `problem` returned. */
+export function textWithoutCount(found: Problem): string {
+  const facts: object = ORIGINS.get(found)?.facts ?? {};
+  return 'count' in facts ? found.text.replace(andMore(Number(facts.count)), '') : found.text;
 }
 
 /**

@@ -61,6 +61,7 @@ export const CLOSED_OUTPUT_PROBLEMS = {
     check: 'D04',
     examples: [{ names: ['db-1'], drops: [DROPPED_PINGS] }],
     peers: ({ names }) => names,
+    traits: ({ drops }) => ({ purposes: [...new Set(drops.map(({ purpose }) => purpose))] }),
     text: closedText,
     fix: ({ drops }) => acceptAdvice(drops),
   }),
@@ -77,11 +78,7 @@ function closedText({ names, drops }: ClosedOutput): string {
 
 /** The peers to which, by these problems, this host's firewall drops the packets of one purpose. */
 export function peersWithDrops(problems: readonly Problem[], purpose: Purpose): readonly string[] {
-  return problems
-    .filter(
-      ({ code, text }) => Object.hasOwn(CLOSED_OUTPUT_PROBLEMS, code) && text.includes(PURPOSES[purpose]),
-    )
-    .flatMap(({ peers = [] }) => peers);
+  return problems.flatMap(({ traits, peers = [] }) => (traits?.purposes?.includes(purpose) ? peers : []));
 }
 
 /** The commands that put the accepts before the drops, and how to keep those that a reboot would undo. */

@@ -1,5 +1,6 @@
 /** Ports that other hosts need and this host's firewall drops, and all advice to open a port. */
 import { type Cidr, cidrFamily, toCidr } from '../../lib/net/cidr.ts';
+import type { Traits } from '../status.ts';
 import { commandWord, define, list } from './definition.ts';
 import { nowAndPermanently } from './firewalld.ts';
 import { iptablesPosition, keepAdvice, nftPosition, type RulePlace } from './rule-place.ts';
@@ -67,6 +68,7 @@ export const CLOSED_PORT_PROBLEMS = {
       { obstacle: { kind: 'firewalld-rule', rule: 'ip saddr 10.0.0.0/8 drop' }, openings: OPENINGS },
       { obstacle: { kind: 'ufw', isDenied: false }, openings: OPENINGS },
     ],
+    traits: closedTraits,
     text: closedText,
     fix: openingAdvice,
   }),
@@ -82,10 +84,16 @@ export const CLOSED_PORT_PROBLEMS = {
       },
       { obstacle: { kind: 'firewalld', zone: 'public', sourceZones: [] }, openings: [TRANSIT] },
     ],
+    traits: closedTraits,
     text: closedText,
     fix: openingAdvice,
   }),
 };
+
+function closedTraits({ openings }: ClosedPorts): Traits {
+  const ports = distinctPorts(openings.filter(({ isTransit }) => !isTransit));
+  return { udpPorts: ports.filter(({ protocol }) => protocol === 'udp').map(({ port }) => port) };
+}
 
 function closedText({ obstacle, openings }: ClosedPorts): string {
   const ports = distinctPorts(openings).map(({ protocol, port }) => `${protocol.toUpperCase()} ${port}`);

@@ -8,9 +8,10 @@ import type { Problem, Status } from '../status.ts';
 import { entryOf } from './catalogue.ts';
 import { CLOSED_PORT_PROBLEMS } from './closed-ports.ts';
 import { list } from './definition.ts';
-import { lacksCause } from './peer-fault.ts';
+import { haltedText } from './history.ts';
 import { quorumStep, quorumSummary } from './quorum-summary.ts';
 import { OUTSIDE_HOSTS } from './restored-hosts.ts';
+import { lacksCause, traitsOf } from './traits.ts';
 
 /**
  * Sets `explainedBy` on each problem whose cause is among `all`. A problem about other hosts is explained only if
@@ -113,14 +114,13 @@ function followsNoQuorum(cause: Problem, other: Problem, status: Status): boolea
       lacksCause(other) && isAbout(cause, other) && quorumStep(cause.peers ?? [], status).starts === 'hosts'
     );
   // This one repeats the error of a write, with its advice to recover.
-  if (other.code === 'names-not-shared') return other.text.includes('has no quorum');
+  if (other.code === 'names-not-shared') return traitsOf(other).cause === 'no-quorum';
   return other.code === 'no-lease' || followsAbsence(cause, other);
 }
 
-/** Two disconnected voters are named only in the text. */
 function followsCovering(cause: Problem, other: Problem): boolean {
   if (other.code !== 'voters-disconnected') return followsAbsence(cause, other);
-  return other.text.split(' ').some((word) => cause.peers?.includes(word));
+  return traitsOf(other).hosts?.some((name) => cause.peers?.includes(name)) === true;
 }
 
 function followsAbsence(cause: Problem, other: Problem): boolean {
@@ -129,9 +129,10 @@ function followsAbsence(cause: Problem, other: Problem): boolean {
 
 /** A path that the closed ports cut has their commands as its advice. */
 function followsClosedPorts(cause: Problem, other: Problem): boolean {
-  if (other.code === 'peer-down') return other.fix.includes(cause.fix);
-  const port = other.code === 'udp-blocked' ? /\d+/.exec(other.text)?.[0] : undefined;
-  return port !== undefined && cause.text.includes(`UDP ${port}`);
+  if (other.code !== 'peer-down' && other.code !== 'udp-blocked') return false;
+  const { udpPorts: closed = [] } = traitsOf(cause);
+  const { udpPorts: needed = [] } = traitsOf(other);
+  return needed.length > 0 && needed.every((port) => closed.includes(port));
 }
 
 /** Whether the cause is about all the hosts of the other problem. */
@@ -177,29 +178,22 @@ interface HostProblem {
   readonly problem: Problem;
 }
 
-/** Two hosts report such a problem of each other. Its first sentence names both, in an order that depends on the version. */
+/** Whether two hosts report the problem of each other. */
 function isMutual({ code }: Problem): boolean {
   return code === 'history-diverged';
 }
 
 function identityOf(problem: Problem): string {
-  const { code, text } = problem;
-  if (!isMutual(problem)) return `${code} ${text}`;
-  const [first = ''] = sentencesOf(text);
-  const words = first.split(/[\s,.]+/);
-  return [code, ...words.sort()].join(' ');
+  const { hosts = [] } = isMutual(problem) ? traitsOf(problem) : {};
+  return `${problem.code} ${hosts.length > 0 ? hosts.join() : problem.text}`;
 }
 
-/** The report that knows most, with what each host adds about itself. */
-function mergeMutual(reports: readonly HostProblem[]): Problem {
-  const parts = reports.map(({ name, problem }) => {
-    const sentences = sentencesOf(problem.text);
-    const own = sentences.slice(1).filter((sentence) => sentence.startsWith(`${name} `));
-    return { problem, own, common: sentences.filter((sentence) => !own.includes(sentence)).join(' ') };
-  });
-  const best = parts.reduce((most, part) => (part.common.length > most.common.length ? part : most));
-  const added = new Set(parts.flatMap(({ own }) => own).filter((one) => !best.common.includes(one)));
-  return { ...best.problem, text: [best.common, ...added].join(' ') };
+/** The report that knows most, with a sentence for each other host that has halted. */
+function mergeMutual(reports: readonly [HostProblem, ...HostProblem[]]): Problem {
+  const best = reports.find(({ problem }) => traitsOf(problem).isCompared) ?? reports[0];
+  const halted = reports.filter(({ name, problem }) => name !== best.name && traitsOf(problem).isHalted);
+  const added = new Set(halted.map(({ name }) => haltedText(name)));
+  return { ...best.problem, text: [best.problem.text, ...added].join(' ') };
 }
 
 function sentencesOf(text: string): readonly string[] {

@@ -6,7 +6,6 @@
  */
 import { WIREGUARD_PORT } from '../../config/limits.ts';
 import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
-import type { Problem } from '../status.ts';
 import { acceptAdvice, type OutgoingDrop } from './closed-output.ts';
 import { type ClosedPorts, OTHER_HOSTS, openingAdvice, openPort } from './closed-ports.ts';
 import { list } from './definition.ts';
@@ -163,15 +162,6 @@ export function describePeerFault(fault: PeerFault, terms: PlatformTerms = DOCKE
           : `Run "tsflannel why ${fault.host}" to find the cause.`,
       };
   }
-}
-
-/** Whether the problem of an unreachable host says no more than that the host is not responding. */
-export function lacksCause({ fix, peers = [] }: Pick<Problem, 'fix' | 'peers'>): boolean {
-  const faults = peers.flatMap((host): readonly PeerFault[] => [
-    { kind: 'host-down', host, address: null },
-    { kind: 'unexamined', host, reason: null },
-  ]);
-  return faults.some((fault) => describePeerFault(fault).fix === fix);
 }
 
 export interface MissingRoute {

@@ -4,7 +4,7 @@
  */
 import { commandWord } from '../../../api/problems/definition.ts';
 import { briefProblems, shownProblems } from '../../../api/problems/explain.ts';
-import { lacksCause } from '../../../api/problems/peer-fault.ts';
+import { lacksCause } from '../../../api/problems/traits.ts';
 import type { Problem, Status } from '../../../api/status.ts';
 import { type Lease, leaseSide } from '../../../cluster/state/leases/lease.ts';
 import { PEER_ALLOWANCE } from '../../../dataplane/paths/probe-rate.ts';

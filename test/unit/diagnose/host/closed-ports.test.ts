@@ -131,6 +131,7 @@ describe.each(['1.3', '2.3', '2.5'] as const)('firewalld %s', (version) => {
         severity: 'warning',
         text: `firewalld is active and does not allow TCP 6473, UDP 6473, UDP 8472 from other hosts on eth0 (zone ${zone}).`,
         fix: opening(zone),
+        traits: { udpPorts: [6473, 8472] },
       },
     ]);
     expect(await problems({ nft: firewalld(match, { [`${zone}_allow`]: OPEN }) })).toEqual([]);

@@ -99,6 +99,7 @@ describe('health', () => {
           code: 'udp-blocked',
           severity: 'warning',
           peers: ['host-b', 'host-c'],
+          traits: { udpPorts: [6473] },
           text: 'UDP port 6473 is blocked between this host and host-b, host-c, so the agents use TCP, which is slower.',
           fix: expect.stringContaining('Open UDP port 6473 on both sides'),
         },
