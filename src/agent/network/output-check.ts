@@ -12,7 +12,7 @@ import type { DataPlane } from '../../dataplane/data-plane.ts';
 import type { Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
 import { hostAddress } from '../../dataplane/interface/interface-selection.ts';
 import { uplinkTo } from '../../dataplane/interface/uplink-to.ts';
-import { PATH_TRAITS } from '../../dataplane/paths/path-setup.ts';
+import { PATH_TRAITS, type PathId } from '../../dataplane/paths/path-setup.ts';
 import type { DetailedPath } from '../../dataplane/paths/peer-paths.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
 import {
@@ -60,8 +60,6 @@ interface PeerDrops {
   readonly agent: Drops;
 }
 
-type PathId = `${Cidr} ${PathKind}`;
-
 /** What one run has read of this host. */
 interface Reading {
   readonly rules: RulesByFamily;
@@ -72,6 +70,7 @@ interface Reading {
 export class OutputCheck extends PeriodicCheck {
   readonly #options: OutputCheckOptions;
   #peers: ReadonlyMap<Cidr, PeerDrops> = new Map();
+  #wasFiltered = false;
 
   constructor(options: OutputCheckOptions) {
     super({ intervalMs: CHECK_MS });
@@ -83,8 +82,12 @@ export class OutputCheck extends PeriodicCheck {
 
   /** Checks soon if a path is not up, because its diagnosis needs the result. To be called when paths have changed. */
   notePaths(): void {
-    const paths = [...this.#options.dataPlane.paths.current.values()];
-    if (paths.some(({ state }) => !isPathUp(state))) this.wake(URGENT_MS);
+    const { current, filtered } = this.#options.dataPlane.paths;
+    const isFiltered = filtered.size > 0;
+    // At the first dropped probe the check runs at once, so that it ends before the path counts as down.
+    if (isFiltered && !this.#wasFiltered) this.wake();
+    else if (isFiltered || [...current.values()].some(({ state }) => !isPathUp(state))) this.wake(URGENT_MS);
+    this.#wasFiltered = isFiltered;
   }
 
   /** What the firewall drops on the path in use to a subnet, and of the connections to its host's agent. */
@@ -94,7 +97,7 @@ export class OutputCheck extends PeriodicCheck {
     const { paths: ofPaths, agent = [] } = this.#peers.get(subnet) ?? {};
     const path = kind === null ? undefined : ofPaths?.get(`${subnet} ${kind}`);
     // Probes that began before the rule still leave, as an established connection. Their loss is then a real outage.
-    const haveLeft = kind !== null && !paths.isFiltered(subnet, kind);
+    const haveLeft = kind !== null && !paths.filtered.has(`${subnet} ${kind}`);
     return { kind, path: path && haveLeft ? { ...path, probes: [] } : path, agent };
   }
 
@@ -124,6 +127,8 @@ export class OutputCheck extends PeriodicCheck {
       if (drops.length > 0) found.push({ name: nameOf(peer.nodeId), drops });
     }
     this.#peers = peers;
+    const paths = [...peers.values()].flatMap((peer) => [...peer.paths]);
+    dataPlane.paths.setUnprobed(new Set(paths.flatMap(([id, drops]) => (onlyProbesDrop(drops) ? id : []))));
 
     if (found.length === 0) return [];
     const names = [...new Set(found.map(({ name }) => name))];

@@ -61,6 +61,9 @@ interface ImpossiblePath {
   readonly reason: string;
 }
 
+/** The key of one path to one subnet of a peer. */
+export type PathId = `${Cidr} ${PathKind}`;
+
 /** One subnet of a peer, and the paths to it. */
 export interface PathTarget {
   readonly subnet: Cidr;

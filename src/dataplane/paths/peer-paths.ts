@@ -5,6 +5,7 @@
  * changes none of them.
  */
 
+import { isDeepStrictEqual } from 'node:util';
 import { untilTick } from '../../../raft/tick.ts';
 import { type ByKind, type PathKind, pathStateText } from '../../api/path-kinds.ts';
 import type { PathState, PathStatus } from '../../api/status.ts';
@@ -27,12 +28,13 @@ import { isProvisional, type PathSelection } from './path-selection.ts';
 import {
   type InheritedPath,
   kindOfRoute,
+  type PathId,
   PUBLIC_REACH,
   pathTarget,
   type Reach,
   type SelectedPath,
 } from './path-setup.ts';
-import { type ProbedPath, pathOf } from './path-table.ts';
+import { type ProbedPath, type ProbedPeer, pathOf } from './path-table.ts';
 import { Activity, ALL_BUSY_SUBNETS_MAX } from './probe-rate.ts';
 import { type OpenProbeSocket, type ProbeCounters, Prober } from './prober.ts';
 import { RouteLookup } from './route-lookup.ts';
@@ -97,6 +99,7 @@ export class PeerPaths implements AsyncDisposable {
   /** The paths of the routes that an earlier process left, for peers not yet given to the prober. Null until read. */
   #inherited: Map<Cidr, InheritedPath> | null = null;
   readonly #current = new Map<Cidr, PeerPath>();
+  #unprobed: ReadonlySet<PathId> = new Set();
   #switches = 0;
   /** True if `detailed` has seen a path change before the prober reported the change. */
   #hasUnreportedChange = false;
@@ -229,9 +232,20 @@ export class PeerPaths implements AsyncDisposable {
     return this.#prober.peers.get(subnet)?.paths.some(({ evidence }) => evidence.everAnswered) ?? false;
   }
 
-  /** Whether this host's firewall has dropped the last probe on a path. */
-  isFiltered(subnet: Cidr, kind: PathKind): boolean {
-    return this.#prober.isFiltered(subnet, kind);
+  /** The paths whose last probe this host's firewall has dropped. */
+  get filtered(): ReadonlySet<PathId> {
+    return this.#prober.filtered;
+  }
+
+  /**
+   * Sets the paths of which this host's rules drop only the probes. While they are `filtered` too, they are unverified and
+   * not down, so that the peer's containers keep their names and connections.
+   */
+  setUnprobed(paths: ReadonlySet<PathId>): void {
+    if (isDeepStrictEqual(paths, this.#unprobed)) return;
+    this.#unprobed = paths;
+    if (this.#refresh(this.#prober.peers)) this.#options.onPathChange();
+    else this.#options.onStateChange();
   }
 
   /** Updates the paths for these leases. Resolves when each peer has a selected path; rejects with a KernelError. */
@@ -308,9 +322,11 @@ export class PeerPaths implements AsyncDisposable {
   }
 
   /** Updates `#current` from the prober. Returns whether any path or MTU has changed. */
-  #refresh(): boolean {
+  #refresh(peers: ReadonlyMap<Cidr, ProbedPeer> = this.#prober.takeReviewed()): boolean {
     let hasChanged = false;
-    for (const [subnet, { selection, paths }] of this.#prober.takeReviewed()) {
+    for (const [subnet, peer] of peers) {
+      const { paths } = peer;
+      const selection = this.#selectionOf(subnet, peer);
       const before = this.#current.get(subnet);
       const mtus: Partial<Record<PathKind, number>> = {};
       for (const path of paths) if (path.setup.possible) mtus[path.kind] = path.mtu.mtu;
@@ -328,6 +344,16 @@ export class PeerPaths implements AsyncDisposable {
       this.#current.set(subnet, { kind, state, reason, since, mtus, isProvisional: isStopgap, isProbing });
     }
     return hasChanged;
+  }
+
+  /** A peer's selection, without the verdict of lost probes that have never left this host. */
+  #selectionOf(subnet: Cidr, { selection }: ProbedPeer): PathSelection {
+    const { kind, state } = selection;
+    if (kind === null || state !== 'down') return selection;
+    const isUnprobed = this.#unprobed.has(`${subnet} ${kind}`) && this.filtered.has(`${subnet} ${kind}`);
+    return isUnprobed
+      ? { ...selection, state: 'unproven', reason: "this host's firewall drops the probes" }
+      : selection;
   }
 
   #logChange(subnet: Cidr, { kind, state, reason }: PathSelection): void {

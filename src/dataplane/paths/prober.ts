@@ -17,7 +17,7 @@ import { openProbeSocket, type ProbeSocket } from '../../linux/icmp/probe-socket
 import type { AgentProbe } from './agent-probe-codec.ts';
 import { type AgentProbeSockets, AgentProbes } from './agent-probes.ts';
 import type { Responder } from './evidence.ts';
-import { type InheritedPath, PATH_TRAITS, type PathTarget } from './path-setup.ts';
+import { type InheritedPath, PATH_TRAITS, type PathId, type PathTarget } from './path-setup.ts';
 import { PathTable, PROBES_PER_STEP_MAX, type Probe, type ProbedPeer } from './path-table.ts';
 
 /** The pause before a socket that could not be opened is tried again. */
@@ -33,7 +33,7 @@ const BACKLOG_REPORT_MS = 1_000;
 export type OpenProbeSocket = typeof openProbeSocket;
 
 export interface ProberOptions {
-  /** Called when a peer's selected path, the reason for it, or an MTU has changed. */
+  /** Called when a peer's selected path, the reason for it, an MTU or `filtered` has changed. */
   readonly onChange: () => void;
   readonly open?: OpenProbeSocket | undefined;
   readonly agentProbeSockets?: AgentProbeSockets | undefined;
@@ -72,8 +72,7 @@ export class Prober implements Disposable {
   readonly #channels = new Map<string, Channel>();
   /** The replies that are awaited, by sequence number, oldest first. */
   readonly #awaited = new Map<number, AwaitedReply>();
-  /** The paths whose last probe this host's firewall has dropped. */
-  readonly #filtered = new Set<`${Cidr} ${PathKind}`>();
+  readonly #filtered = new Set<PathId>();
   #sources: readonly Ip[] = [];
   #sequence = randomInt(0x1_0000);
   #revision = 0;
@@ -91,6 +90,11 @@ export class Prober implements Disposable {
 
   get peers(): ReadonlyMap<Cidr, ProbedPeer> {
     return this.#table.peers;
+  }
+
+  /** The paths whose last probe this host's firewall has dropped. */
+  get filtered(): ReadonlySet<PathId> {
+    return this.#filtered;
   }
 
   /** See `PathTable.takeReviewed`. */
@@ -115,6 +119,8 @@ export class Prober implements Disposable {
     for (const [key, { source }] of this.#channels) if (!sources.includes(source)) this.#closeChannel(key);
     this.#table.setTargets(targets, inherited, performance.now());
     this.#revision = this.#table.revision;
+    for (const path of this.#filtered)
+      if (!this.peers.has(path.split(' ')[0] as Cidr)) this.#filtered.delete(path);
     // The first probes wait for the next turn of the event loop: the caller sets up the routes for them first.
     this.#arm(0);
   }
@@ -131,11 +137,6 @@ export class Prober implements Disposable {
   /** Sets the peers that carried packets recently; null treats all peers as busy. */
   setBusy(busy: ReadonlySet<Cidr> | null): void {
     if (this.#table.setBusy(busy, performance.now())) this.#arm(0);
-  }
-
-  /** Whether this host's firewall has dropped the last probe on a path. */
-  isFiltered(subnet: Cidr, kind: PathKind): boolean {
-    return this.#filtered.has(`${subnet} ${kind}`);
   }
 
   /** Probes a path at once. */
@@ -176,10 +177,12 @@ export class Prober implements Disposable {
   #step(): void {
     if (this.#awaitsRoutes) return;
     const { probes, wakeAtMs } = this.#table.step(performance.now());
+    const filteredBefore = this.#filtered.size;
     for (const probe of probes) this.#send(probe);
     const canWait =
       probes.length >= PROBES_PER_STEP_MAX && performance.now() - this.#reportedAtMs < BACKLOG_REPORT_MS;
-    if (this.#revision !== this.#table.revision && !canWait) {
+    const hasChanged = this.#revision !== this.#table.revision || this.#filtered.size !== filteredBefore;
+    if (hasChanged && !canWait) {
       this.#revision = this.#table.revision;
       this.#options.onChange();
       this.#reportedAtMs = performance.now();

@@ -177,7 +177,7 @@ describe('three hosts', () => {
 
   test("a rule for one peer's subnet is reported for that peer alone", async () => {
     await dropOnA(`ip daddr ${agent('b').subnet} drop`);
-    await agent('a').showsPeer('b', { path: 'down' });
+    await agent('a').showsPeer('b', { path: 'unproven', reason: "this host's firewall drops the probes" });
     await agent('a').shows({ health: 'healthy', problems: [{ code: CODE, peers: ['b'] }] });
   });
 

@@ -145,7 +145,7 @@ test('the readiness probe fails after a restart with a dead tunnel, but not wher
   for (const { host } of [a, b]) await host.run(['nft', 'delete table inet closed']);
 });
 
-test("a node that drops its outgoing probes is ready, unless it drops the tunnel's packets too", async () => {
+test("a node that drops its outgoing probes is ready, unless it drops the tunnel's or the pods' packets too", async () => {
   await a.host.run(drop('output', `ip daddr ${NETWORK} ct state new`));
   await a.host.run(drop('output', 'udp dport 8472'));
   await a.agent.restart([...ARGUMENTS, '--healthz-port=6474']);
@@ -157,8 +157,15 @@ test("a node that drops its outgoing probes is ready, unless it drops the tunnel
   await reaches(a.pod, b.pod.address);
   await a.agent.json(['status', '--wait', 'healthy', '--timeout', '60s']);
 
-  await a.host.run(drop('input', 'udp dport 8472'));
-  await becomes('the readiness probe', probe, 'no peer has replied since the agent started');
+  for (const [hook, match] of [
+    ['input', 'udp dport 8472'],
+    ['forward', `ip saddr ${NETWORK}`],
+  ] as const) {
+    await becomes('the readiness probe', probe, 'flanneld is ready');
+    await a.host.run(drop(hook, match));
+    await becomes('the readiness probe', probe, 'no peer has replied since the agent started');
+    await a.host.run(['nft', `flush chain inet closed ${hook}`]);
+  }
   await a.host.run(['nft', 'delete table inet closed']);
 });
 

@@ -273,6 +273,17 @@ describe('container DNS', () => {
     await host.run(['nft', 'delete table ip strict']);
   });
 
+  test("keeps resolving another host's containers while the host's firewall drops its probes", async () => {
+    const [agent, peer] = agents;
+    const chain = `chain out { type filter hook output priority 0; ip daddr ${peer.subnet} drop; }`;
+    await agent.host.run(['nft', `table ip closed { ${chain}; }`]);
+    await agent.showsPeer('b', { path: 'unproven', reason: "this host's firewall drops the probes" });
+    expect(await known('box2')).toBe(boxes[1].address);
+
+    await agent.host.run(['nft', 'delete table ip closed']);
+    await agent.showsPeer('b', { path: 'direct' });
+  });
+
   test("does not resolve a project's stopped service to a LAN machine of the same name", async () => {
     const [engine] = engines;
     const Labels = {
