@@ -83,6 +83,7 @@ export const PIECES: readonly Piece[] = [
       'docker/mistakes': ['docker/services', 'unit/services/mistakes', 'unit/diagnose/connections/'],
       'docker/names': ['docker/compose-guide', 'lab/scenarios/names'],
       'docker/outages': [],
+      'docker/removal': ['docker/teardown', 'lab/firewall/subnet-filter'],
       'docker/stopped-docker': ['docker/real-engine', 'docker/service'],
       'docker/stopping': ['docker/services', 'integration/runtime/engine/engine-watcher'],
     },
