@@ -5,7 +5,7 @@
 
 import type { Log, ProcessLog } from '../../lib/logging/log.ts';
 import type { Problem } from '../status.ts';
-import { inTermsOf } from './catalogue.ts';
+import { inTermsOf, textWithoutCount } from './catalogue.ts';
 import type { PlatformTerms } from './runtime-terms.ts';
 
 /** A log that may know its agent's platform. The parts of an agent pass it on as a plain `Log`. */
@@ -52,6 +52,6 @@ export class ProblemLog {
   }
 }
 
-function keyOf({ code, text }: Problem): string {
-  return `${code} ${text.replace(/ \(and \d+ more like it\)/, '')}`;
+function keyOf(problem: Problem): string {
+  return `${problem.code} ${textWithoutCount(problem)}`;
 }

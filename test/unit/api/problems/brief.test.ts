@@ -10,6 +10,7 @@ import type { AgentPeerState, AgentState } from '../../../../src/diagnose/status
 import { buildStatus } from '../../../../src/diagnose/status/health.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
+import { reworded } from '../../../support/samples/reworded.ts';
 import { downPeer, healthy, peer, raft } from '../../../support/samples/status.ts';
 
 const UFW: ClosedPorts = {
@@ -24,8 +25,17 @@ const UFW: ClosedPorts = {
 };
 const CLOSED = problem('host-firewall-closed', UFW);
 
+/** The problems that `status` shows. Every case also checks that it shows the same ones if their messages are reworded. */
 function shown(state: Partial<AgentState>): readonly Problem[] {
-  return shownProblems(briefProblems(buildStatus({ ...healthy, ...state })));
+  const status = buildStatus({ ...healthy, ...state });
+  const showAs = (change: (problem: Problem) => Problem): readonly Problem[] =>
+    shownProblems(briefProblems({ ...status, problems: status.problems.map(change) }));
+  const outline = (problems: readonly Problem[]): unknown =>
+    problems.map(({ code, severity, peers }) => ({ code, severity, peers }));
+
+  const problems = showAs((same) => same);
+  expect(outline(showAs(reworded)), 'in other words').toEqual(outline(problems));
+  return problems;
 }
 
 function codes(state: Partial<AgentState>): readonly string[] {
@@ -61,7 +71,7 @@ describe('without a quorum', () => {
 
   test('names that could not be stored bring no advice to recover', () => {
     const { text: reason, fix: advice } = missingVotersError(['b', 'c']);
-    const unstored = problem('names-not-shared', { cause: 'error', reason, advice });
+    const unstored = problem('names-not-shared', { cause: 'no-quorum', reason, advice });
     const overLimit = problem('names-not-shared', { cause: 'too-many-containers' });
     const state = withoutVoters([down('b'), down('c')]);
 
@@ -127,6 +137,18 @@ test('closed ports stand for the paths that they cut, as an error with the comma
   expect(shown({ peers, raft: { ...raft, udpBlocked }, problems: [CLOSED] })).toMatchObject([
     { severity: 'error', text: expect.stringMatching(/^ufw .* h4 and 35 more\.$/), fix: CLOSED.fix },
   ]);
+});
+
+test('closed ports stand for no problem of another port, or of packets from another network', () => {
+  const blockedAt = (port: number): Partial<AgentState> => ({
+    raft: { ...raft, udpBlocked: [{ name: 'b', port }] },
+  });
+  const openings = UFW.openings.map((opening) => ({ ...opening, isTransit: true as const }));
+  const transit = problem('host-firewall-closed', { ...UFW, openings });
+
+  expect(codes({ ...blockedAt(6473), problems: [CLOSED] })).toEqual([CLOSED.code]);
+  expect(codes({ ...blockedAt(647), problems: [CLOSED] })).toContain('udp-blocked');
+  expect(codes({ ...blockedAt(6473), problems: [transit] })).toContain('udp-blocked');
 });
 
 test("a Docker network that covers a voter's address stands for the lost connection to it", () => {

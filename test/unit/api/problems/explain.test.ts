@@ -1,7 +1,9 @@
 import { describe, expect, test } from 'vitest';
 import { examplesOf, problem, problemFromError } from '../../../../src/api/problems/catalogue.ts';
 import { markExplained, sharedProblems, shownProblems } from '../../../../src/api/problems/explain.ts';
+import { haltedText } from '../../../../src/api/problems/history.ts';
 import type { Problem } from '../../../../src/api/status.ts';
+import { reworded } from '../../../support/samples/reworded.ts';
 
 const down = (name: string): Problem => ({ ...(examplesOf('peer-down')[0] as Problem), peers: [name] });
 const udpBlocked = (...names: string[]): Problem => problem('udp-blocked', { names, ports: [6473] });
@@ -60,4 +62,26 @@ describe('the same problem about many hosts', () => {
       [['a'], ['db-3']],
     ]);
   });
+});
+
+test('two reports of a divergence become one, whatever their words', () => {
+  const report = (own: string, other: string, items: string | null): Problem =>
+    reworded(
+      problem('history-diverged', {
+        own: { name: own, items, revoked: [] },
+        other: { name: other, items, revoked: [] },
+        isHalted: items === null,
+        step: { kind: 'wait', host: own, until: 'compared' },
+      }),
+    );
+  const compared = report('b', 'a', 'network shop');
+
+  const shared = sharedProblems([
+    { name: 'a', problems: [report('a', 'b', null)] },
+    { name: 'b', problems: [compared, report('b', 'c', '')] },
+  ]);
+  expect(shared).toMatchObject([
+    { hosts: ['a', 'b'], text: `${compared.text} ${haltedText('a')}` },
+    { hosts: ['b'] },
+  ]);
 });

@@ -1,15 +1,11 @@
 import { expect, test } from 'vitest';
+import { problem } from '../../../../src/api/problems/catalogue.ts';
 import { ProblemLog } from '../../../../src/api/problems/problem-log.ts';
-import { type Problem, parseProblem } from '../../../../src/api/status.ts';
+import type { Problem } from '../../../../src/api/status.ts';
 import type { Log } from '../../../../src/lib/logging/log.ts';
 
-const refused = (more: string): Problem =>
-  parseProblem({
-    code: 'kernel-refuses',
-    severity: 'error',
-    text: `Cannot add the route to 10.5.2.0/24: Nexthop has invalid gateway (ENETUNREACH)${more}.`,
-    fix: 'Look at the interface.',
-  });
+const conflict = (count: number): Problem =>
+  problem('route-conflict', { dst: '10.5.2.0/24', metric: 0, count });
 
 test('a problem is logged once when it appears, and again only if it recurs', () => {
   const lines: string[] = [];
@@ -20,18 +16,13 @@ test('a problem is logged once when it appears, and again only if it recurs', ()
     };
   const log: Log = { error: write('error'), warn: write('warn'), info: write('info'), debug: write('debug') };
   const problems = new ProblemLog(log);
-  problems.update([refused('')]);
-  problems.update([refused(' (and 3 more like it)')]);
-  expect(lines).toEqual([
-    'error kernel-refuses Cannot add the route to 10.5.2.0/24: Nexthop has invalid gateway (ENETUNREACH).',
-  ]);
+  problems.update([conflict(1)]);
+  problems.update([conflict(4)]);
+  expect(lines).toEqual([`error route-conflict ${conflict(1).text}`]);
   problems.update([]);
-  problems.update([
-    refused(' (and 1 more like it)'),
-    { ...refused(''), code: 'contested', severity: 'warning' },
-  ]);
+  problems.update([conflict(2), { ...conflict(1), code: 'contested', severity: 'warning' }]);
   expect(lines.slice(1).map((line) => line.split(' ').slice(0, 2).join(' '))).toEqual([
-    'error kernel-refuses',
+    'error route-conflict',
     'warn contested',
   ]);
 });
