@@ -192,8 +192,8 @@ export class Agent implements RunningAgent {
     const { dataPlane } = this.network;
     if (dataPlane.ready && this.#services === 'waiting') void this.#startServices();
 
-    const ready = dataPlane.ready && this.#services === 'started';
-    if (this.#readiness.check({ ready }, this.cluster.leaseError))
+    const isSetUp = dataPlane.ready && this.#services === 'started';
+    if (this.#readiness.check(isSetUp, this.cluster.leaseError))
       this.#runner.notify((hooks) => hooks.onReady?.());
   }
 

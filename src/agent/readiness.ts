@@ -27,12 +27,12 @@ export class Readiness {
   }
 
   /**
-   * Returns true, and resolves `reached`, once the data plane has put firewall rules, subnet.env and routes in place. A host
+   * Returns true, and resolves `reached`, once `isSetUp` says that firewall rules, subnet.env and routes are in place. A host
    * whose subnet was given to another host never gets there and counts as ready too: otherwise systemd would end the agent
    * that tells the user what to do.
    */
-  check(dataPlane: { readonly ready: boolean }, leaseError: UserError | null): boolean {
-    const isReady = dataPlane.ready || leaseError?.code === DISPLACED;
+  check(isSetUp: boolean, leaseError: UserError | null): boolean {
+    const isReady = isSetUp || leaseError?.code === DISPLACED;
     if (isReady) this.#resolve();
     return isReady;
   }

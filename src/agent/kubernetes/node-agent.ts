@@ -72,7 +72,7 @@ export class NodeAgent implements Running<Ready> {
       podBridges: [CNI_BRIDGE],
       onChange: () => {
         this.#checks.follow();
-        this.#readiness.check({ ready: this.#isReady() }, null);
+        this.#readiness.check(this.#isReady(), null);
       },
     });
     this.#network = cleanup.add(network);
