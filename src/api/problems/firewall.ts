@@ -51,10 +51,6 @@ const RANGES_MAX = 16;
 const ALL_NAMED =
   'To cover all present and future named networks, accept packets from and to the interfaces "tsfl-*" ("tsfl-+" in iptables); tsflannel keeps them isolated.';
 
-function isNftCrash({ reason }: { readonly reason: string }): boolean {
-  return reason.includes('nft crashes');
-}
-
 export const FIREWALL_PROBLEMS = {
   'forwarding-blocked': define<BlockedForwarding>({
     title: 'Firewall drops container traffic',
@@ -143,14 +139,17 @@ export const FIREWALL_PROBLEMS = {
     severity: 'warning',
     check: 'D04',
     explainedBy: ['iptables-table-incompatible'],
-    fixNeedsAgent: isNftCrash,
+    fixNeedsAgent: ({ hasNftCrashed }) => hasNftCrashed,
     examples: [
-      { reason: 'iptables cannot list its table mangle, which has native nftables rules' },
-      { reason: 'nft crashes on the table inet admin' },
+      {
+        reason: 'iptables cannot list its table mangle, which has native nftables rules',
+        hasNftCrashed: false as boolean,
+      },
+      { reason: 'nft crashes on the table inet admin', hasNftCrashed: true },
     ],
     text: ({ reason }) => `It is unknown whether this host's firewall accepts container traffic: ${reason}.`,
-    fix: (facts) =>
-      isNftCrash(facts)
+    fix: ({ hasNftCrashed }) =>
+      hasNftCrashed
         ? 'A newer nft has probably created sets there. Upgrade the package nftables to 1.1.2 or later, and restart the agent. Until then, check those rules with the nft that wrote them.'
         : 'If containers are unreachable, look for rules that drop forwarded packets in "nft list ruleset".',
   }),

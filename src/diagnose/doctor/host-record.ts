@@ -183,6 +183,8 @@ export interface FirewallRecord {
   readonly nftables: readonly NftChain[];
   /** Why some rules may be missing; left out if all were read. */
   readonly unreadable?: string;
+  /** Set if that is because nft crashes on a table. */
+  readonly hasNftCrashed?: true;
 }
 
 /** The iptables chains of one address family, by name. `filter` and `raw` are those of the variant that Docker uses. */

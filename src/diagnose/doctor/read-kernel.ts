@@ -135,8 +135,15 @@ export async function readFirewall(runDir: string): Promise<Part<FirewallRecord>
       ...nativeChains(four).filter(({ family }) => family !== 'ip6'),
       ...nativeChains(six ?? four).filter(({ family }) => family === 'ip6'),
     ];
-    const unreadable = four.unreadable ?? six?.unreadable;
-    return { value: { iptables, nftables, ...(unreadable && { unreadable }) } };
+    const { unreadable, hasNftCrashed } = four.unreadable === undefined ? (six ?? four) : four;
+    return {
+      value: {
+        iptables,
+        nftables,
+        ...(unreadable && { unreadable }),
+        ...(hasNftCrashed && { hasNftCrashed }),
+      },
+    };
   } catch (error) {
     if (!(error instanceof TsflannelError)) throw error;
     return { unknown: error.refusal.text };

@@ -29,6 +29,8 @@ export interface Ruleset {
   readonly nftables: readonly NftChain[];
   /** Why some rules may be missing; left out if all were read. */
   readonly unreadable?: string;
+  /** Set if that is because nft crashes on a table. */
+  readonly hasNftCrashed?: true;
   /** The tables of iptables-nft that only nft can list. iptables-legacy may have others of the same names. */
   readonly nativeTables?: readonly string[];
   /** What the host lacks of iptables; left out if nothing. */

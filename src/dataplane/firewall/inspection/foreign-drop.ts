@@ -94,7 +94,13 @@ function lesserFaults(
   podBridge: string | undefined,
   detour: BlockedDetour | null,
 ): readonly Problem[] {
-  if (rules.unreadable !== undefined) return [problem('firewall-unreadable', { reason: rules.unreadable })];
+  if (rules.unreadable !== undefined)
+    return [
+      problem('firewall-unreadable', {
+        reason: rules.unreadable,
+        hasNftCrashed: rules.hasNftCrashed === true,
+      }),
+    ];
   const outdated = outdatedPolicy(rules, config, family);
   if (outdated.length > 0) return outdated;
   const ofSource = blockedSource(rules, family, podBridge);

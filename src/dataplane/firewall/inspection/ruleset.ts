@@ -1,6 +1,6 @@
 /** Builds the evaluator's input from the output of nft and iptables-save. Pure. */
 import { incompatibleTables, parseTables } from '../../../linux/firewall/iptables/iptables-text.ts';
-import { isUnlistedTable, parseNftListing } from '../../../linux/firewall/nft/nft-chains.ts';
+import { howUnlisted, parseNftListing } from '../../../linux/firewall/nft/nft-chains.ts';
 import type { Ruleset } from './evaluator.ts';
 
 const QUOTE_CHARS_MAX = 120;
@@ -17,7 +17,7 @@ export function parseRuleset(
   const tables = saved
     .flatMap(incompatibleTables)
     .filter((table) => table !== 'nat' && !nativeTables.includes(table));
-  const unlisted = lines.filter(isUnlistedTable).slice(0, NAMED_TABLES_MAX);
+  const unlisted = lines.filter(howUnlisted).slice(0, NAMED_TABLES_MAX);
   const [unreadable] = [
     ...(unlisted.length > 0 ? [unlisted.join('; ')] : []),
     ...lines.map((line) => `"nft list ruleset" has the unknown line "${line.slice(0, QUOTE_CHARS_MAX)}"`),
@@ -28,5 +28,6 @@ export function parseRuleset(
     nftables: chains,
     ...(nativeTables.length > 0 && { nativeTables }),
     ...(unreadable && { unreadable }),
+    ...(unlisted.some((line) => howUnlisted(line) === 'crashes') && { hasNftCrashed: true }),
   };
 }

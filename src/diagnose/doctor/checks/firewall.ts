@@ -37,7 +37,13 @@ export function evaluateFirewall(record: HostRecord): Verdict {
   if (isUnknown(firewall)) return { skipped: firewall.unknown };
   const found = firewall.value;
   // Rules that seem to be missing may be among those that were not read.
-  if (found.unreadable !== undefined) return [problem('firewall-unreadable', { reason: found.unreadable })];
+  if (found.unreadable !== undefined)
+    return [
+      problem('firewall-unreadable', {
+        reason: found.unreadable,
+        hasNftCrashed: found.hasNftCrashed === true,
+      }),
+    ];
   const { own, config } = snapshot;
   // Whether the agent already reports a blocking rule, with advice for the program that made it.
   const isReported =

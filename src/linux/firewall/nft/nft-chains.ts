@@ -41,8 +41,9 @@ export function unlistedTable(table: string, how: 'crashes' | 'fails'): string {
   return `nft ${how} on the table ${table}\n`;
 }
 
-export function isUnlistedTable(line: string): boolean {
-  return /^nft \w+ on the table /.test(line);
+/** Reads a line that `unlistedTable` has written; undefined for any other line. */
+export function howUnlisted(line: string): string | undefined {
+  return /^nft (crashes|fails) on the table /.exec(line)?.[1];
 }
 
 /** Returns every rule, because a verdict drawn from a part of a chain may be wrong. exec.ts bounds the text. */
