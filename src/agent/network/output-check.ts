@@ -7,6 +7,7 @@ import { problem } from '../../api/problems/catalogue.ts';
 import { isPathUp, type Problem } from '../../api/status.ts';
 import { type Lease, leaseSide, subnetOf, subnetsOf } from '../../cluster/state/leases/lease.ts';
 import { shownAddress } from '../../cluster/state/members/address-claims.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { networkFamilies, subnetRange } from '../../config/network-config.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import type { Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
@@ -34,7 +35,7 @@ import type { Family } from '../../lib/net/ip.ts';
 import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
 import { KernelError } from '../../linux/kernel.ts';
 import { IP_PROTOCOL } from '../../linux/netlink/conntrack/conntrack.ts';
-import type { HostNetwork, HostNetworkOptions } from './host-network.ts';
+import type { HostKernel, System } from '../../linux/system.ts';
 
 const CHECK_MS = 30_000;
 /** How long changes of the rules gather. Every start of a container makes some. */
@@ -44,9 +45,12 @@ const URGENT_MS = 1_000;
 /** How many peers stand for those whose paths work. */
 const SAMPLED_PEERS_MAX = 8;
 
-interface OutputCheckOptions
-  extends Pick<HostNetwork, 'system' | 'kernel' | 'nameOf'>,
-    Pick<HostNetworkOptions, 'runsFlannel'> {
+interface OutputCheckOptions {
+  readonly system: Pick<System, 'findConntrackEntry'>;
+  readonly kernel: Pick<HostKernel, 'lookup'>;
+  readonly nameOf: (host: NodeId) => string;
+  /** Whether a peer still runs flanneld, which replies to no agent probe. */
+  readonly runsFlannel: ((host: NodeId) => boolean) | undefined;
   readonly dataPlane: DataPlane;
   readonly firewallReader: FirewallReader;
   readonly ruleChanges: Pick<RuleChanges, 'onChange'>;
