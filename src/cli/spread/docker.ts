@@ -30,7 +30,7 @@ const OUTPUT_BYTES_MAX: number = 64 << 20;
 const QUERY_TIMEOUT_MS = 120_000;
 /** Earlier releases of Compose 2 lack `!override`, or fail on a dependency with `scale: 0`. */
 const COMPOSE_MINOR_MIN = 26;
-const LABEL = 'com.docker.compose';
+export const COMPOSE_LABEL = 'com.docker.compose';
 
 /** A container of a Compose service on this host. */
 export interface ComposeContainer extends Pick<Container, 'name' | 'state' | 'health' | 'exitCode'> {
@@ -98,8 +98,14 @@ const inspection = openObject({
   }),
   NetworkSettings: openObject({ Networks: optional(nullable(anyObject)) }),
 });
-const volume = openObject({ Name: string, Driver: string, Mountpoint: string, Options: nullable(stringMap) });
+export const parseVolume = openObject({
+  Name: string,
+  Driver: string,
+  Mountpoint: string,
+  Options: nullable(stringMap),
+});
 const image = openObject({ Config: openObject({ Volumes: optional(nullable(anyObject)) }) });
+const engine = openObject({ DockerRootDir: string, SecurityOptions: nullable(array(string)) });
 
 /** A project that only shows two variables. Compose 2.26 has no `config --environment`. */
 const LIST_PROJECT = `
@@ -109,7 +115,7 @@ x-list: {value: "\${COMPOSE_FILE:-}", separator: "\${COMPOSE_PATH_SEPARATOR:-}"}
 `;
 const listProject = openObject({ 'x-list': openObject({ value: string, separator: string }) });
 
-export type Volume = Parsed<typeof volume>;
+export type Volume = Parsed<typeof parseVolume>;
 
 /** Unless a method says otherwise, it throws TsflannelError (exit 1) if its command fails. */
 export class Docker {
@@ -147,17 +153,23 @@ export class Docker {
   }
 
   /** The containers with a Compose label such as `project=shop`, without those of `compose run`, or only those. */
-  async containers(label: string, oneOff: 'True' | 'False' = 'False'): Promise<readonly ComposeContainer[]> {
-    const filters = [label, `oneoff=${oneOff}`].map((each) => `--filter=label=${LABEL}.${each}`);
+  containers(label: string, oneOff: 'True' | 'False' = 'False'): Promise<readonly ComposeContainer[]> {
+    return this.allContainers(
+      [label, `oneoff=${oneOff}`].map((each) => `--filter=label=${COMPOSE_LABEL}.${each}`),
+    );
+  }
+
+  /** The containers in any state, also those that Compose has not created. `filters` are options of `docker ps`. */
+  async allContainers(filters: readonly string[] = []): Promise<readonly ComposeContainer[]> {
     const listing = ['ps', '--all', '--quiet', ...filters];
     const ids = await this.#lines(listing);
     if (ids.length === 0) return [];
     try {
-      return (await this.#document(['container', 'inspect', ...ids], array(inspection))).map(describe);
+      return await this.#document(['container', 'inspect', ...ids], array(parseContainer));
     } catch (error) {
       const remaining = await this.#lines(listing);
       if (ids.every((id) => remaining.includes(id))) throw error;
-      return await this.containers(label, oneOff); // a container was removed after the listing
+      return await this.allContainers(filters); // a container was removed after the listing
     }
   }
 
@@ -197,7 +209,22 @@ export class Docker {
     const existing = (await this.#lines(['volume', 'ls', '--quiet'])).filter((name) => names.includes(name));
     return existing.length === 0
       ? []
-      : await this.#document(['volume', 'inspect', ...existing], array(volume));
+      : await this.#document(['volume', 'inspect', ...existing], array(parseVolume));
+  }
+
+  /** Creates a local volume unless it exists, and returns its directory. */
+  async createVolume(name: string, labels: readonly string[] = []): Promise<string> {
+    await this.#query(['volume', 'create', ...labels.map((label) => `--label=${label}`), '--', name]);
+    return (await this.#query(['volume', 'inspect', '--format={{.Mountpoint}}', '--', name])).trim();
+  }
+
+  /** Deletes a volume with its data, if it exists. Fails if a container uses it. */
+  async removeVolume(name: string): Promise<void> {
+    await this.#query(['volume', 'rm', '--force', '--', name]);
+  }
+
+  engine(): Promise<Parsed<typeof engine>> {
+    return this.#document(['info', '--format={{json .}}'], engine);
   }
 
   /** The paths that an image declares as volumes; null if this host lacks the image. */
@@ -276,9 +303,11 @@ function mountsIn({ Mounts, HostConfig }: Parsed<typeof inspection>): readonly C
   });
 }
 
-function describe(inspected: Parsed<typeof inspection>): ComposeContainer {
+/** Parses an entry of `docker inspect`. Throws DecodeError. */
+export function parseContainer(value: unknown): ComposeContainer {
+  const inspected = inspection(value);
   const { Name, Created, Config, HostConfig, State, NetworkSettings } = inspected;
-  const label = (name: string): string => Config.Labels[`${LABEL}.${name}`] ?? '';
+  const label = (name: string): string => Config.Labels[`${COMPOSE_LABEL}.${name}`] ?? '';
   const { Status: status } = State;
   const health = CONTAINER_HEALTHS.find((each) => each === State.Health?.Status) ?? null;
   return {

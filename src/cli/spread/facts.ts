@@ -20,6 +20,8 @@ export interface Facts extends OverrideInput, FileUse {
   /** The other hosts that take a service for their own which is placed on this host, and does not run here. */
   readonly claims: Answer<'placements'>;
   readonly unreachableHosts: readonly string[];
+  /** The move that brings data here before anything starts: the host that it comes from, and the sources that it fills. */
+  readonly incoming?: { readonly host: string; readonly sources: readonly string[] };
   /** Another project with data whose placement `.env` lists, as after a rename of the directory. */
   readonly formerProject: string | null;
 }

@@ -21,7 +21,7 @@ export interface StoredOverride {
 const DEPARTED_MAX = 100;
 
 export function recordOf(facts: Facts, writtenAtMs: number): PlacementRecord {
-  const { placement, earlier, ownFiles, claims } = facts;
+  const { placement, earlier, ownFiles, claims, incoming } = facts;
   const present = placement.services.map((service) => ({
     ...recordedService(facts, service, service.hosts),
     ports: [...plannedPorts(service)],
@@ -41,6 +41,7 @@ export function recordOf(facts: Facts, writtenAtMs: number): PlacementRecord {
     ...(earlier?.hosts ?? []),
     ...(earlier?.droppedHosts ?? []),
     ...claims.map(({ host }) => host),
+    ...(incoming === undefined ? [] : [incoming.host]),
   ]);
   return {
     host: placement.thisHost,

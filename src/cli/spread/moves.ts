@@ -26,9 +26,7 @@ export function moveNotices(facts: Facts): readonly string[] {
   const { placement, storage, unreachableHosts } = facts;
   const unasked = unreachableHosts.filter((host) => placement.hosts.includes(host));
   return localServices(placement).flatMap((service) => {
-    const filled = dataMounts(facts, service)
-      .map(({ source }) => source)
-      .filter((source) => hasData(storage, source));
+    const filled = presentSources(facts, service).filter((source) => hasData(storage, source));
     if (filled.length === 0 || hasContainer(facts, service)) return [];
     if (formerHosts(facts, service).length === 0)
       return unasked.length === 0
@@ -51,6 +49,12 @@ export function formerHosts(facts: Facts, service: PlacedService): readonly stri
   return claiming.filter((host) => !facts.earlier?.droppedHosts.includes(host));
 }
 
+/** The sources of data that a service would use as they are, because no move fills them. */
+function presentSources(facts: Facts, service: PlacedService): readonly string[] {
+  const sources = dataMounts(facts, service).map(({ source }) => source);
+  return sources.filter((source) => !facts.incoming?.sources.includes(source));
+}
+
 function departureRisks(facts: Facts, service: PlacedService): readonly string[] {
   if (placedElsewhere(facts, service).length > 0) return [];
   const mounts = mountsOf(facts, service).filter(
@@ -65,8 +69,7 @@ function departureRisks(facts: Facts, service: PlacedService): readonly string[]
 function destinationRisks(facts: Facts, service: PlacedService): readonly string[] {
   const hosts = shortList(formerHosts(facts, service));
   const subject = `Service ${service.key} ${hosts === '' ? 'returns after "spread --leave"' : `was placed on ${hosts}`}`;
-  const sources = dataMounts(facts, service).map(({ source }) => source);
-  return sources.flatMap((source) => {
+  return presentSources(facts, service).flatMap((source) => {
     if (hasData(facts.storage, source) || hasContainer(facts, service))
       return mayBeOutdated(facts, service, source)
         ? `${subject}, and would use what may be an older copy in ${sourceText(source)}.`

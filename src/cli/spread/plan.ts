@@ -48,7 +48,7 @@ export function planSpread(facts: Facts): Plan {
   const notices = new Set([
     ...fileNotices(facts),
     ...moveNotices(facts),
-    ...storageNotices(facts, existing),
+    ...storageNotices(facts, existing, facts.incoming?.sources),
     ...replacements.flatMap((replacement) => networkNotices(placement, replacement)),
     ...addressNotices(facts),
     ...serviceNotices(facts),
@@ -77,7 +77,10 @@ function projectConflicts({ otherProjects }: Facts): readonly Conflict[] {
 function risksOf(facts: Facts): readonly string[] {
   const { placement, otherFiles, newFiles, formerProject } = facts;
   const risks = [...new Set([...moveRisks(facts), ...orphanRisks(facts)])];
-  if (risks.length > 0) risks.push(`Data is neither deleted nor copied; see ${MOVING_GUIDE}.`);
+  if (risks.length > 0)
+    risks.push(
+      `No data is deleted. Only --data-from on a service's new host copies its data; see ${MOVING_GUIDE}.`,
+    );
   if (formerProject !== null)
     risks.push(
       `This directory was spread as project ${formerProject}, and as ${placement.name} it gets other volumes. ` +

@@ -108,7 +108,7 @@ export const parseProject = section({
   jobs: keyed(section({})),
   secrets: keyed(section({ file: optional(path) })),
   configs: keyed(section({ file: optional(path) })),
-  volumes: keyed(section(resourceFields)),
+  volumes: keyed(section({ ...resourceFields, labels: optional(stringMap) })),
   networks: keyed(
     section({
       ...resourceFields,

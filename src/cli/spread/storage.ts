@@ -97,7 +97,7 @@ function originOf(
 }
 
 /** The directory that a volume with these options stands for. */
-function boundPath({ o: flags = '', device }: MountFacts['options'] = {}): string | undefined {
+export function boundPath({ o: flags = '', device }: MountFacts['options'] = {}): string | undefined {
   return device !== undefined && /\br?bind\b/.test(flags) ? resolve(device) : undefined;
 }
 
@@ -205,8 +205,12 @@ export function storageConflicts(layout: Layout): readonly Conflict[] {
   return conflicts;
 }
 
-/** `existing` names the services that already have a container on this host. */
-export function storageNotices(layout: Layout, existing: readonly string[]): readonly string[] {
+/** `existing` names the services that already have a container on this host, and `incoming` the sources that a move fills. */
+export function storageNotices(
+  layout: Layout,
+  existing: readonly string[],
+  incoming: readonly string[] = [],
+): readonly string[] {
   const mounts = allMounts(layout);
   // What is left after `storageConflicts`: configuration, and the services of other profiles.
   const notices = splitSources(mounts, mounts).map((text) => `${text} Each host has its own copy.`);
@@ -215,6 +219,7 @@ export function storageNotices(layout: Layout, existing: readonly string[]): rea
       .filter(
         ({ holds, source }) => holds !== 'shared' && layout.storage.sources.get(source)?.content === 'empty',
       )
+      .filter(({ source }) => !incoming.includes(source))
       .map(({ source }) => sourceText(source));
     if (empty.length > 0) notices.push(`Service ${service.key} starts with nothing in ${empty.join(', ')}.`);
   }

@@ -102,15 +102,19 @@ function serviceConflicts(facts: Facts, service: PlacedService): readonly Confli
 
   const conflicts = strays.map((stray) => ({
     text: `Service ${withHosts(service)} still has a container on ${stray.host}, with data in ${data}.`,
-    fix: `Place ${service.key} on ${stray.host}, or move its data and remove that container (${MOVING_GUIDE}). If it is another application's, give this project another name.${goneAdvice([stray])}`,
+    fix: `Place ${service.key} on ${stray.host}, or ${moveAdvice(service, stray.host)}. If it is another application's, give this project another name.${goneAdvice([stray])}`,
   }));
   // With `scale: 0`, the next `up` would remove a container, and orphan its anonymous volumes.
   if (leaving.length > 0)
     conflicts.push({
       text: `This host has containers of ${withHosts(service)}, which Compose would remove.`,
-      fix: `Place ${service.key} on ${thisHost}. Or ${keepsData ? `move its data (${MOVING_GUIDE}), then ` : ''}run "${removalCommand(leaving)}".`,
+      fix: `Place ${service.key} on ${thisHost}. Or ${keepsData ? moveAdvice(service, thisHost) : `run "${removalCommand(leaving)}"`}.`,
     });
   return conflicts;
+}
+
+function moveAdvice({ hosts }: PlacedService, from: string): string {
+  return `move it with its data: run this placement on ${shortList(hosts)} first, with "--data-from ${from}" (${MOVING_GUIDE})`;
 }
 
 /** Either copy may have the only record of some writes, so the advice moves and deletes no data. */

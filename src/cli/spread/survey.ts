@@ -38,7 +38,7 @@ export interface Spread extends Pick<Facts, 'words' | 'withoutAddress'> {
 export const NO_CLUSTER: Facts['cluster'] = { networks: [], containers: [], isLearner: false };
 
 /** The variables with which Compose loads only the user's files. */
-function withoutOverride({ files, separator }: FileList): Environment {
+export function withoutOverride({ files, separator }: FileList): Environment {
   return { COMPOSE_FILE: files.join(separator) };
 }
 

@@ -42,14 +42,16 @@ const part = openObject({
   origin: string,
   /** The volume's name or the real path on this host, or `anonymous:TARGET`. */
   destination: string,
+  /** The names by which the project's services mount the destination, which differ from it for a link. */
+  sources: array(string),
   /** The volume or directory that takes the copy until it is complete. */
   staging: string,
   /** The volume or directory that takes any older data of the destination. */
   keptAs: string,
   /** Null if the old host does not tell. */
   bytes: nullable(number),
-  /** The complete copy: its top directory's inode, and the paths at which that may be by now. */
-  copy: optional(openObject({ inode: string, paths: array(string) })),
+  /** The complete copy: the identity of its top directory, and the paths at which that may be by now. */
+  copy: optional(openObject({ identity: string, paths: array(string) })),
 });
 
 const pendingMove = openObject({
@@ -61,6 +63,10 @@ const pendingMove = openObject({
   phase: oneOf('copying', 'copied', 'installed'),
   /** The old host's name in the cluster. */
   host: string,
+  /** The id of its Docker, which identifies it once the containers are gone. */
+  engine: string,
+  /** When the attempt began, in seconds by the old host's clock. */
+  begunAt: number,
   /** The command that completes the move. */
   command: string,
   containers: array(oldContainer),

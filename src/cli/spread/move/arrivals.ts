@@ -1,0 +1,150 @@
+/** Decides which services move here, and whether the old host has their current data. Pure. */
+import { shortList } from '../../../lib/errors.ts';
+import { isPlacedHere } from '../../../services/data/placement-record.ts';
+import type { Facts } from '../facts.ts';
+import { formerService, placedElsewhere } from '../history.ts';
+import { formerHosts } from '../moves.ts';
+import { projectContainers } from '../networks.ts';
+import { type Conflict, localServices, type PlacedService } from '../placement.ts';
+import { scaleOf } from '../project.ts';
+import { dataText } from '../storage.ts';
+import { strayContainers } from '../stray-containers.ts';
+import { type Arrival, pairsOf } from './mounts.ts';
+import type { RemoteContainer } from './old-host.ts';
+import { MANUAL_WAY } from './uses.ts';
+
+/** The local services that this host does not have yet. `pending` names those of an unfinished move. */
+export function arrivingServices(facts: Facts, pending: readonly string[]): readonly PlacedService[] {
+  return localServices(facts.placement).filter(
+    (service) =>
+      !hasContainer(facts, service) && (pending.includes(service.key) || !isPlaced(facts, service)),
+  );
+}
+
+function isPlaced(facts: Facts, service: PlacedService): boolean {
+  const former = formerService(facts, service);
+  return facts.earlier !== null && former !== undefined && isPlacedHere(facts.earlier, former);
+}
+
+function hasContainer({ containers }: Facts, { key }: PlacedService): boolean {
+  return containers.some(({ service }) => service === key);
+}
+
+/** Refuses to replace the data of a service that this host's placement already has, while another host has its container. */
+export function placedConflicts(facts: Facts, pending: readonly string[]): readonly Conflict[] {
+  return localServices(facts.placement).flatMap((service) => {
+    const [stray] = strayContainers(facts, service);
+    if (stray === undefined || dataText(facts, service) === undefined) return [];
+    // With a container here too, `spread` reports a second copy.
+    if (pending.includes(service.key) || hasContainer(facts, service) || !isPlaced(facts, service)) return [];
+    return {
+      text: `Service ${service.key} is already placed on this host, so the data of ${stray.name} on ${stray.host} may be outdated.`,
+      fix: `If this host has the current data, remove that container. If ${stray.host} has it, first run "tsflannel spread" here with ${service.key} on ${stray.host}.`,
+    };
+  });
+}
+
+/** The facts with the old containers' volumes for the images that this host has yet to pull. */
+export function withImageVolumes(facts: Facts, containers: readonly RemoteContainer[]): Facts {
+  const assumed = containers.map(({ service, imageVolumes }) => [service, imageVolumes] as const);
+  const imageVolumes = new Map([...assumed, ...facts.storage.imageVolumes]);
+  return { ...facts, storage: { ...facts.storage, imageVolumes } };
+}
+
+export function arrivalsOf(
+  services: readonly PlacedService[],
+  containers: readonly RemoteContainer[],
+): readonly Arrival[] {
+  return services.flatMap((service) => {
+    const container = containers.find((each) => each.service === service.key);
+    return container === undefined ? [] : { service, container };
+  });
+}
+
+/** The arrivals with data and those that share it, in the order in which to stop them: clients first. */
+export function movingArrivals(facts: Facts, arrivals: readonly Arrival[]): readonly Arrival[] {
+  const withData = arrivals.filter(({ service }) => dataText(facts, service) !== undefined);
+  const origins = pairsOf(facts, withData).map(({ from }) => from.source);
+  const moving = arrivals.filter(
+    (each) => withData.includes(each) || each.container.mounts.some(({ source }) => origins.includes(source)),
+  );
+  // A service has more dependencies than any of its dependencies.
+  const depth = ({ service }: Arrival): number => withLocalDependencies(facts, [service]).length;
+  return moving.toSorted((first, second) => depth(second) - depth(first));
+}
+
+/** These services, and the local services that have to start before them. */
+export function withLocalDependencies(
+  facts: Facts,
+  services: readonly PlacedService[],
+): readonly PlacedService[] {
+  const found = new Set(services);
+  for (const { depends_on } of found)
+    for (const other of localServices(facts.placement))
+      if (depends_on.some(({ key }) => key === other.key)) found.add(other);
+  return [...found];
+}
+
+export function missingConflict(host: string, services: readonly string[]): Conflict {
+  return {
+    text: `${host} has no container of ${shortList(services)}, through which to read the data.`,
+    fix: `If that host has the current data, run "docker compose create ${services.join(' ')}" there. Otherwise give --data-from the host that has it.`,
+  };
+}
+
+/** The arriving services with data whose container the old host lacks. With `--yes`, they would otherwise start empty. */
+export function missingServices(
+  facts: Facts,
+  host: string,
+  arriving: readonly PlacedService[],
+  moving: readonly Arrival[],
+): readonly string[] {
+  return arriving
+    .filter(
+      (service) => dataText(facts, service) !== undefined && !moving.some((each) => each.service === service),
+    )
+    .filter((service) => moving.length === 0 || formerHosts(facts, service).includes(host))
+    .map(({ key }) => key);
+}
+
+/** Checks that a moving service has one container, and that no third host may have newer data. */
+export function sourceConflicts(
+  facts: Facts,
+  host: string,
+  { service, container }: Arrival,
+  containers: readonly RemoteContainer[],
+): readonly Conflict[] {
+  const { key } = service;
+  const hasSeveral = containers.filter((each) => each.service === key).length > 1 || scaleOf(service) > 1;
+  if (hasSeveral)
+    return [
+      { text: `Service ${key} has several containers.`, fix: `Scale it to one container, or ${MANUAL_WAY}.` },
+    ];
+  if (dataText(facts, service) === undefined) return [];
+
+  const listed = projectContainers(facts.placement, facts.cluster).find(
+    ({ node, name }) => node.name === host && name === container.name,
+  );
+  const rivals = [
+    ...(listed?.placedOn === undefined ? [] : [listed.placedOn]),
+    ...facts.claims.filter((claim) => claim.service === key).map((claim) => claim.host),
+    ...placedElsewhere(facts, service).filter((each) => facts.unreachableHosts.includes(each)),
+  ];
+  const rival = rivals.find((each) => each !== host && !facts.earlier?.droppedHosts.includes(each));
+  if (rival === undefined) return [];
+  return [
+    {
+      text: `Service ${key} is placed on ${rival}, so its data on ${host} may be outdated.`,
+      fix: `Move it from the host that has the current data. If that is ${host}, first run "tsflannel spread" with ${key} on ${host} on every host.`,
+    },
+  ];
+}
+
+/** The facts as they will be once the old containers of these services are gone. */
+export function withoutOldContainers(facts: Facts, host: string, services: readonly string[]): Facts {
+  const old = projectContainers(facts.placement, facts.cluster).filter(
+    ({ node, service }) => node.name === host && service !== null && services.includes(service),
+  );
+  const containers = facts.cluster.containers.filter((container) => !old.includes(container));
+  return { ...facts, cluster: { ...facts.cluster, containers } };
+}

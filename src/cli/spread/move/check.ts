@@ -1,0 +1,307 @@
+/** Plans a move, and makes all checks that need no downtime. It changes nothing on either host. */
+import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
+import { DEFAULT_WAIT_MS } from '../../options.ts';
+import { unmetDependencies } from '../dependencies.ts';
+import type { Facts } from '../facts.ts';
+import { type ProjectFiles, readProjectFiles } from '../files.ts';
+import { creationCommand } from '../networks.ts';
+import { type Conflict, localServices, type PlacedService, rejectConflicts } from '../placement.ts';
+import { type Plan, planSpread } from '../plan.ts';
+import { keysOf } from '../project.ts';
+import { type Spread, survey } from '../survey.ts';
+import {
+  arrivalsOf,
+  arrivingServices,
+  missingConflict,
+  missingServices,
+  movingArrivals,
+  placedConflicts,
+  sourceConflicts,
+  withImageVolumes,
+  withLocalDependencies,
+  withoutOldContainers,
+} from './arrivals.ts';
+import { destinationConflicts, partsOf, readSite, type Site, spaceConflicts } from './destinations.ts';
+import { otherMounts, type Pair, pairConflicts, pairsOf, refusal, type StayingMount } from './mounts.ts';
+import type { Engine, OldHost, RemoteContainer } from './old-host.ts';
+import { incomingOf, isSettled, planDespite, servicesOf, unfinishedConflict } from './pending.ts';
+import { type Part, type PendingMove, readPendingMove } from './record.ts';
+import { isStillCurrent, replacedVolumeConflicts } from './resume.ts';
+import { findCopy } from './staging.ts';
+import { writerConflict } from './uses.ts';
+
+/** One run of `spread --data-from`. */
+export interface Mover extends Spread {
+  readonly oldHost: OldHost;
+  /** The time of this attempt, as a part of names. */
+  readonly stamp: string;
+  /** The sizes of the old host's volumes and directories that were asked for so far; null if it does not tell. */
+  readonly sizes: Map<string, number | null>;
+}
+
+export interface Checked {
+  readonly files: ProjectFiles;
+  readonly plan: Plan;
+  /** The record of an earlier attempt. */
+  readonly earlier: PendingMove | null;
+  /** Null if no data has to move. */
+  readonly move: Move | null;
+}
+
+export interface Move {
+  /** In the phase `copied` if the copy of an earlier attempt is still good. */
+  readonly record: PendingMove;
+  readonly site: Site;
+  /** Null if the old host has been removed from the cluster. */
+  readonly source: Source | null;
+  readonly staying: readonly StayingMount[];
+}
+
+/** The old host as it is now. */
+export interface Source {
+  readonly host: string;
+  readonly engine: Engine;
+  /** All of the project's containers there. */
+  readonly containers: readonly RemoteContainer[];
+}
+
+/** Throws TsflannelError: exit 7 with the conflicts, or exit 1 if the old host cannot be reached. */
+export async function checkMove(run: Mover): Promise<Checked> {
+  const files = await readProjectFiles(process.cwd(), run.context.terminal.environment);
+  const surveyed = await survey(run, files);
+  const earlier = await readPendingMove(files.placements, surveyed.placement.name);
+  const unfinished = earlier === null || isSettled(earlier, surveyed) ? null : earlier;
+  const facts = unfinished === null ? surveyed : withoutUnstarted(surveyed, unfinished);
+  const pending = unfinished === null ? [] : servicesOf(unfinished);
+  const settled = earlier === null || unfinished !== null ? [] : servicesOf(earlier);
+  const arriving = arrivingServices(facts, pending).filter(({ key }) => !settled.includes(key));
+  rejectConflicts([...placedConflicts(facts, pending), ...pendingConflicts(facts, unfinished, arriving)]);
+  if (arriving.length === 0) return { files, earlier, plan: planDespite(earlier, facts), move: null };
+
+  const site = await readSite(run.docker, files.directory, facts.ownFiles);
+  const source = await reachSource(run, facts, unfinished);
+  const resumed = unfinished && (await resumeMove(run, facts, site, source, unfinished));
+  const move = resumed ?? (source && (await planMove(run, facts, site, source, arriving, unfinished)));
+  if (move === null) {
+    if (unfinished !== null) rejectConflicts([unfinishedConflict(unfinished)]);
+    return { files, earlier, plan: planDespite(earlier, facts), move };
+  }
+
+  const { record } = move;
+  const after = withoutOldContainers(
+    withImageVolumes(facts, source?.containers ?? []),
+    record.host,
+    servicesOf(record),
+  );
+  const plan = planSpread({ ...after, incoming: incomingOf(record) });
+  rejectConflicts(await dependencyConflicts(run, plan, move));
+  return { files, earlier, plan, move };
+}
+
+/** An earlier attempt may have created containers here. They have never run, and are removed like other leftovers. */
+function withoutUnstarted(facts: Facts, move: PendingMove): Facts {
+  const unstarted = facts.containers.filter(
+    ({ service, hasRun }) => !hasRun && servicesOf(move).includes(service),
+  );
+  return {
+    ...facts,
+    containers: facts.containers.filter((container) => !unstarted.includes(container)),
+    leftovers: [...facts.leftovers, ...unstarted.map(({ name }) => name)],
+  };
+}
+
+function pendingConflicts(
+  facts: Facts,
+  move: PendingMove | null,
+  arriving: readonly PlacedService[],
+): readonly Conflict[] {
+  if (move === null) return [];
+  const started = facts.containers.filter(({ service }) => servicesOf(move).includes(service));
+  if (started.length > 0)
+    return started.map(({ name }) => ({
+      text: `Container ${name} was started on this host before its move from ${move.host} had finished.`,
+      fix: `Run "docker stop ${name} && docker rm ${name}", and then this command again. What it has written is kept.`,
+    }));
+  return servicesOf(move).every((key) => keysOf(arriving).includes(key)) ? [] : [unfinishedConflict(move)];
+}
+
+/** Logs in, and makes sure that this is another host of the cluster. Null if the host of `pending` is no member any more. */
+async function reachSource(run: Mover, facts: Facts, pending: PendingMove | null): Promise<Source | null> {
+  const { context, oldHost } = run;
+  const { data: members } = await context.ask('members', {}, DEFAULT_WAIT_MS);
+  if (pending !== null && !members.some(({ name }) => name === pending.host)) return null;
+  const engine = await oldHost.engine();
+  const containers = await oldHost.containers(facts.placement.name);
+  if (pending !== null) {
+    if (engine.id !== pending.engine) rejectConflicts([unfinishedConflict(pending)]);
+    return { host: pending.host, engine, containers };
+  }
+  if (containers.length === 0) return { host: oldHost.destination, engine, containers };
+
+  // A staging system has the same names, but not the same container ids.
+  let host = facts.cluster.containers.find(
+    ({ id }) => id && containers.some((each) => each.id.startsWith(id)),
+  )?.node.name;
+  // A learner does not see the containers outside the cluster's networks.
+  if (host === undefined && facts.cluster.isLearner) {
+    const address = await oldHost.address();
+    host = members.find(
+      ({ publicIp, publicIpv6 }) => address && [publicIp, publicIpv6].includes(address),
+    )?.name;
+  }
+  if (host !== undefined && host !== run.thisHost) return { host, engine, containers };
+  const what =
+    host === undefined
+      ? `is not known as a host of this cluster that has project ${facts.placement.name}`
+      : 'is this host';
+  throw TsflannelError.of(
+    'cannot-spread',
+    EXIT.conflict,
+    `${oldHost.destination} ${what}.`,
+    'Give --data-from the address of the old host, as "tsflannel members" shows it. Its agent must be running.',
+  );
+}
+
+/** The move that goes on with an earlier attempt's copy; null if that copy is partial, outdated or lost. */
+async function resumeMove(
+  { oldHost }: Mover,
+  facts: Facts,
+  site: Site,
+  source: Source | null,
+  earlier: PendingMove,
+): Promise<Move | null> {
+  if (earlier.phase === 'copying') return null;
+  for (const part of earlier.parts) if ((await findCopy(part)) === null) return null;
+  if (source !== null)
+    for (const old of earlier.containers) {
+      const starts = await oldHost.startsSince(facts.placement.name, old.service, earlier.begunAt);
+      if (!isStillCurrent(earlier, old, source.containers, starts)) return null;
+    }
+  rejectConflicts(await destinationConflicts(site, earlier.parts, facts.leftovers));
+  return { record: { ...earlier, phase: 'copied' }, site, source, staying: [] };
+}
+
+/** The move that copies the old host's present data; null if no arriving service has any. */
+async function planMove(
+  run: Mover,
+  surveyed: Facts,
+  site: Site,
+  source: Source,
+  arriving: readonly PlacedService[],
+  earlier: PendingMove | null,
+): Promise<Move | null> {
+  const { host, engine, containers } = source;
+  const facts = withImageVolumes(surveyed, containers);
+  const arrivals = arrivalsOf(arriving, containers);
+  const moving = movingArrivals(facts, arrivals);
+  const lost =
+    earlier?.containers.filter((old) => !containers.some(({ service }) => service === old.service)) ?? [];
+  const missing = new Set([
+    ...missingServices(facts, host, arriving, moving),
+    ...servicesOf({ containers: lost }),
+  ]);
+  if (missing.size > 0) rejectConflicts([missingConflict(host, [...missing])]);
+  if (moving.length === 0) return null;
+
+  const pairs = pairsOf(facts, moving);
+  const volumes = await run.oldHost.volumes();
+  const others = arrivals.map((arrival) => ({ arrival, ...otherMounts(facts, arrival, pairs, volumes) }));
+  rejectConflicts([
+    ...moving.flatMap((arrival) => sourceConflicts(facts, host, arrival, containers)),
+    ...pairConflicts(facts, pairs, volumes),
+    ...others.flatMap(({ arrival, conflicts }) => (moving.includes(arrival) ? conflicts : [])),
+  ]);
+
+  const parts = await partsOf(facts.placement.name, pairs, run.stamp);
+  const record: PendingMove = {
+    phase: 'copying',
+    host,
+    engine: engine.id,
+    begunAt: engine.now,
+    command: `tsflannel spread ${run.words.join(' ')} --data-from ${run.oldHost.destination}`,
+    containers: moving.map(({ container: { service, id, name, startedAt, state } }) => ({
+      service,
+      id,
+      name,
+      startedAt,
+      wasRunning:
+        state !== 'stopped' || (earlier?.containers.find((old) => old.id === id)?.wasRunning ?? false),
+    })),
+    parts,
+  };
+  rejectConflicts([
+    ...(earlier === null ? [] : replacedVolumeConflicts(earlier, parts)),
+    ...(await fileConflicts(run, pairs)),
+    ...(await destinationConflicts(site, parts, facts.leftovers)),
+    ...(await writerConflicts(run, record)),
+  ]);
+  const sized = await withSizes(run, parts);
+  rejectConflicts(await spaceConflicts(site, sized, earlier?.parts ?? []));
+  return {
+    record: { ...record, parts: sized },
+    site,
+    source,
+    staying: others.flatMap(({ staying }) => staying),
+  };
+}
+
+async function fileConflicts({ oldHost }: Mover, pairs: readonly Pair[]): Promise<readonly Conflict[]> {
+  const conflicts: Conflict[] = [];
+  for (const { service, container, from, to } of pairs)
+    if (from.type === 'bind' && !(await oldHost.isDirectory(container.id, from.target)))
+      conflicts.push(refusal(service.key, to.source, 'it is a single file'));
+  return conflicts;
+}
+
+/** Finds the containers on the old host that keep running, and can write to the data. */
+export async function writerConflicts(
+  { oldHost }: Mover,
+  { host, containers, parts }: PendingMove,
+): Promise<readonly Conflict[]> {
+  if (parts.length === 0) return [];
+  const { uses, paths } = await oldHost.writers(parts.map(({ origin }) => origin));
+  const others = uses.filter((use) => !containers.some(({ name }) => name === use.container));
+  return parts.flatMap(({ origin }, index) => writerConflict(host, origin, paths[index] ?? origin, others));
+}
+
+/** Measures each origin only once, because that reads all of its files. */
+async function withSizes({ oldHost, sizes }: Mover, parts: readonly Part[]): Promise<readonly Part[]> {
+  const unknown = parts.map(({ origin }) => origin).filter((origin) => !sizes.has(origin));
+  const isPath = (origin: string): boolean => origin.startsWith('/');
+  const ofVolumes = unknown.every(isPath) ? null : await oldHost.volumeSizes();
+  for (const origin of unknown)
+    sizes.set(
+      origin,
+      isPath(origin) ? await oldHost.directorySize(origin) : (ofVolumes?.get(origin) ?? null),
+    );
+  return parts.map((part) => ({ ...part, bytes: sizes.get(part.origin) ?? null }));
+}
+
+/** A service that waited for another host after its move would be down meanwhile. One that is down anyway may wait. */
+async function dependencyConflicts(
+  { context }: Mover,
+  plan: Plan,
+  { record, source }: Move,
+): Promise<readonly Conflict[]> {
+  const running = source?.containers.filter(
+    ({ service, state }) => state !== 'stopped' && servicesOf(record).includes(service),
+  );
+  const moving = localServices(plan.placement).filter(({ key }) =>
+    running?.some(({ service }) => service === key),
+  );
+  if (moving.length === 0) return [];
+  const remote = await context.ask('applications', { withConnections: false }, DEFAULT_WAIT_MS);
+  const missing = plan.replacements.filter(({ existing }) => existing === undefined);
+  return withLocalDependencies(plan, moving).flatMap((service) =>
+    unmetDependencies(plan, service, { pending: [], local: [], remote })
+      .filter((unmet) => unmet.isRequired && !unmet.service.isLocal)
+      .map((unmet) => {
+        const hosts = shortList(unmet.service.hosts);
+        const creation = missing.map((each) => `run "${creationCommand(each)}" on a voter, and `).join('');
+        return {
+          text: `After its move, ${service.key} would wait for ${unmet.text}.`,
+          fix: `First ${creation}run "tsflannel spread" on ${hosts}, with ${shortList(servicesOf(record))} still on ${record.host}.`,
+        };
+      }),
+  );
+}

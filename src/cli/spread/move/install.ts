@@ -1,0 +1,117 @@
+/** Puts the complete copies in place by renaming them. Each step can be repeated after a crash. */
+import { mkdtemp, opendir, rename } from 'node:fs/promises';
+import { dirname } from 'node:path';
+import { COMPOSE_LABEL, type Docker } from '../docker.ts';
+import { overridePath } from '../files.ts';
+import { OVERRIDE_FILE } from '../override.ts';
+import type { Placement } from '../placement.ts';
+import { sourceText } from '../storage.ts';
+import { readUserFile, writeUserFile } from '../user-file.ts';
+import type { Mover } from './check.ts';
+import type { Journal } from './journal.ts';
+import { GUARD_LINE, GUARD_VARIABLE } from './pending.ts';
+import type { Part } from './record.ts';
+import { findCopy, flush, provideStaging } from './staging.ts';
+
+/** Brings a move from the phase `copied` to `installed`. */
+export async function installCopies(run: Mover, journal: Journal): Promise<void> {
+  const { docker } = run;
+  const { plan, move } = journal;
+  await writeGuardedOverride(journal);
+  for (const name of plan.leftovers) await docker.removeContainer(name);
+
+  const paths: string[] = [];
+  for (const part of move.parts.filter(({ kind }) => kind !== 'anonymous')) {
+    const { kind, destination } = part;
+    const path =
+      kind === 'volume'
+        ? await docker.createVolume(destination, volumeLabels(plan.placement, destination))
+        : destination;
+    await putInPlace(journal, part, path, () => keepOlderData(run, part, path));
+    paths.push(path);
+  }
+
+  // An anonymous volume is created with its container, and filled from the image.
+  const anonymous = move.parts.filter(({ kind }) => kind === 'anonymous');
+  const services = [...new Set(anonymous.map(({ service }) => service))];
+  if (services.length > 0)
+    await docker.compose(['up', '--no-start', '--', ...services], { [GUARD_VARIABLE]: 'true' });
+  for (const part of anonymous) {
+    const path = await anonymousPath(docker, plan.placement.name, part);
+    await putInPlace(journal, part, path, async () =>
+      rename(path, await mkdtemp(`${await provideStaging(docker, part)}/`)),
+    );
+    paths.push(path);
+  }
+  await flush(paths);
+  await journal.update({ phase: 'installed' });
+}
+
+/** Writes the new override with a line that only the move gets past, so that plain Compose starts nothing meanwhile. */
+async function writeGuardedOverride({ plan, files }: Journal): Promise<void> {
+  const path = overridePath(files, plan.placement.name);
+  await writeUserFile(await readUserFile(dirname(path), OVERRIDE_FILE), plan.override + GUARD_LINE);
+  const envText = files.envText(path);
+  if (envText !== files.env.text) await writeUserFile(files.env, envText);
+}
+
+/** The labels that Compose would give a volume. */
+function volumeLabels({ name: project, volumes }: Placement, name: string): readonly string[] {
+  const declared = volumes.find((volume) => volume.name === name);
+  if (declared === undefined || declared.external) return [];
+  const own = Object.entries(declared.labels ?? {}).map(
+    ([key, value]) => `${key}=${value.replaceAll('$$', '$')}`,
+  );
+  return [...own, `${COMPOSE_LABEL}.project=${project}`, `${COMPOSE_LABEL}.volume=${declared.key}`];
+}
+
+async function anonymousPath(docker: Docker, project: string, { service, target }: Part): Promise<string> {
+  const container = (await docker.containers(`project=${project}`)).find((each) => each.service === service);
+  const mount = container?.mounts.find((each) => each.target === target);
+  const [volume] = await docker.volumes(mount === undefined ? [] : [mount.source]);
+  if (volume === undefined || container?.hasRun)
+    throw new Error(`${service} has no new container with a volume at ${target}`);
+  return volume.Mountpoint;
+}
+
+/** Renames a part's copy to `path` unless it is there. `vacate` moves away what is in the way. */
+async function putInPlace(
+  journal: Journal,
+  part: Part,
+  path: string,
+  vacate: () => Promise<void>,
+): Promise<void> {
+  const from = await findCopy(part);
+  if (from === path) return;
+  if (from === null || part.copy === undefined)
+    throw new Error(`the copy of ${sourceText(part.origin)} has disappeared`);
+  const moved = { ...part, copy: { ...part.copy, paths: [from, path] } };
+  await journal.update({
+    parts: journal.move.parts.map((each) => (each.staging === part.staging ? moved : each)),
+  });
+  if (await hasEntries(path)) await vacate();
+  // The kernel replaces only an empty directory.
+  await rename(from, path);
+}
+
+async function keepOlderData(
+  { context, docker }: Mover,
+  { kind, destination, keptAs }: Part,
+  path: string,
+): Promise<void> {
+  for (let attempt = 1; ; attempt++) {
+    const name = attempt === 1 ? keptAs : `${keptAs}-${attempt}`;
+    const aside = kind === 'directory' ? name : await docker.createVolume(name);
+    if (await hasEntries(aside)) continue;
+    context.output.remark(`Keeping the older data of ${sourceText(destination)} in ${sourceText(name)}.`);
+    return await rename(path, aside);
+  }
+}
+
+async function hasEntries(path: string): Promise<boolean> {
+  const directory = await opendir(path).catch((error: NodeJS.ErrnoException) => {
+    if (error.code === 'ENOENT') return null;
+    throw error;
+  });
+  return directory !== null && (await directory.read().finally(() => directory.close())) !== null;
+}

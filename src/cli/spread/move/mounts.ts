@@ -1,0 +1,149 @@
+/** Decides which mounts of the moving services are copied, which stay behind, and which a move cannot handle. Pure. */
+import { isAbsolute } from 'node:path';
+import { classifyMount } from '../../../runtime/containers/data-mounts.ts';
+import { isAnonymousSource } from '../../../services/data/placement-record.ts';
+import type { ContainerMount, Volume } from '../docker.ts';
+import type { Facts } from '../facts.ts';
+import type { Conflict, PlacedService } from '../placement.ts';
+import {
+  boundPath,
+  dataMounts,
+  hasData,
+  isPerHost,
+  type Mount,
+  mayHoldData,
+  mountsOf,
+  sourceText,
+} from '../storage.ts';
+import type { RemoteContainer } from './old-host.ts';
+import { isWithin, MANUAL_WAY } from './uses.ts';
+
+/** A service that arrives here, and its container on the old host. */
+export interface Arrival {
+  readonly service: PlacedService;
+  readonly container: RemoteContainer;
+}
+
+/** A mount that is copied. Mounts are matched by the service and the path in the container. */
+export interface Pair extends Arrival {
+  readonly from: ContainerMount;
+  readonly to: Mount;
+}
+
+export interface StayingMount {
+  readonly service: string;
+  readonly source: string;
+  readonly reason: string;
+}
+
+export function pairsOf(facts: Facts, arrivals: readonly Arrival[]): readonly Pair[] {
+  return arrivals.flatMap((arrival) =>
+    wantedMounts(facts, arrival.service).flatMap((to) => {
+      const from = arrival.container.mounts.find(({ target }) => target === to.target);
+      return from === undefined ? [] : { ...arrival, from, to };
+    }),
+  );
+}
+
+/** A service's data, and the local volumes that it only reads and that this host lacks. */
+function wantedMounts(facts: Facts, service: PlacedService): readonly Mount[] {
+  if (isPerHost(service)) return [];
+  const readOnly = mountsOf(facts, service).filter(
+    ({ isWritable, holds, source }) => !isWritable && holds === 'data' && !hasData(facts.storage, source),
+  );
+  return [...dataMounts(facts, service), ...readOnly];
+}
+
+/** Says why a move cannot copy a mount of a service. */
+export function refusal(service: string, source: string, reason: string): Conflict {
+  return {
+    text: `Cannot move the data of ${service} in ${sourceText(source)}: ${reason}.`,
+    fix: `Change the mount, or ${MANUAL_WAY}.`,
+  };
+}
+
+/** `volumes` are those of the old host. What only the file systems can tell is checked elsewhere. */
+export function pairConflicts(
+  facts: Facts,
+  pairs: readonly Pair[],
+  volumes: readonly Volume[],
+): readonly Conflict[] {
+  return pairs.flatMap((pair) => {
+    const reason =
+      destinationObstacle(facts, pair) ?? originObstacle(pair, volumes) ?? sharingObstacle(pair, pairs);
+    return reason === undefined ? [] : refusal(pair.service.key, pair.to.source, reason);
+  });
+}
+
+function destinationObstacle({ placement, storage }: Facts, { service, to }: Pair): string | undefined {
+  if (service.volumes.some(({ target, volume }) => volume?.subpath && isWithin(target, to.target)))
+    return 'it is mounted with a subpath';
+  if (isAbsolute(to.source) || isAnonymousSource(to.source)) return undefined;
+  const declared = placement.volumes.find(({ name }) => name === to.source);
+  const { driver = declared?.driver, options = declared?.driver_opts } = storage.sources.get(to.source) ?? {};
+  return volumeObstacle(driver ?? 'local', options ?? {});
+}
+
+function volumeObstacle(driver: string, options: Readonly<Record<string, string>>): string | undefined {
+  if (driver !== 'local') return `it is a volume of the plugin ${driver}`;
+  return Object.keys(options).length > 0
+    ? 'it is a volume with options, such as a device of its own'
+    : undefined;
+}
+
+function originObstacle({ container, from }: Pair, volumes: readonly Volume[]): string | undefined {
+  if (from.subpath) return 'it is mounted with a subpath';
+  // Docker's archive would include the inner mount.
+  const inner = container.mounts.find((mount) => mount !== from && isWithin(mount.target, from.target));
+  if (inner !== undefined) return `the mount at ${inner.target} is nested in it`;
+
+  const volume = volumes.find(({ Name }) => Name === from.source);
+  const path = volume === undefined ? from.source : boundPath(volume.Options ?? {});
+  if (path === undefined) return volumeObstacle(volume?.Driver ?? 'local', volume?.Options ?? {});
+  if (path === container.directory) return "it is the project's directory itself";
+  return isWithin(path, container.directory) ? undefined : `${path} is outside the project's directory`;
+}
+
+/** Two mounts must share a source on both hosts or on neither. */
+function sharingObstacle(pair: Pair, pairs: readonly Pair[]): string | undefined {
+  const named = pairs.filter((other) => other !== pair && !isAnonymousSource(other.to.source));
+  const differing = named.find(
+    ({ from, to }) => (from.source === pair.from.source) !== (to.source === pair.to.source),
+  );
+  return (
+    differing &&
+    `it is shared with ${differing.to.target} of ${differing.service.key} on only one of the hosts`
+  );
+}
+
+/** The old container's mounts that are not copied, and the conflicts for those among them that have data. */
+export function otherMounts(
+  facts: Facts,
+  { service, container }: Arrival,
+  pairs: readonly Pair[],
+  volumes: readonly Volume[],
+): { readonly staying: readonly StayingMount[]; readonly conflicts: readonly Conflict[] } {
+  const staying: StayingMount[] = [];
+  const conflicts: Conflict[] = [];
+  const planned = mountsOf(facts, service);
+  for (const mount of container.mounts.filter(
+    ({ source }) => !pairs.some(({ from }) => from.source === source),
+  )) {
+    const volume = volumes.find(({ Name }) => Name === mount.source);
+    const oldClass = classifyMount({ ...mount, driver: volume?.Driver, options: volume?.Options ?? {} });
+    const newClass = planned.find(({ target }) => target === mount.target)?.holds;
+    // Only this host's copy of a file shows that it is configuration.
+    const holds = newClass === 'configuration' ? newClass : oldClass;
+    const entry = { service: service.key, source: mount.source };
+    if (isPerHost(service) && mayHoldData({ holds })) staying.push({ ...entry, reason: 'per-host' });
+    else if (holds === 'shared') staying.push({ ...entry, reason: 'shared storage' });
+    else if (holds === 'transient') staying.push({ ...entry, reason: 'sockets or memory' });
+    else if (holds === 'configuration') staying.push({ ...entry, reason: 'configuration' });
+    else if (!mount.isWritable) staying.push({ ...entry, reason: 'read-only' });
+    else
+      conflicts.push(
+        refusal(service.key, mount.source, `the service has no mount for it at ${mount.target} here`),
+      );
+  }
+  return { staying, conflicts };
+}

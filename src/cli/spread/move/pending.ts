@@ -1,0 +1,57 @@
+/** Says what a pending move means for the next `spread`. Pure. */
+import { shortList } from '../../../lib/errors.ts';
+import type { Facts } from '../facts.ts';
+import { type Conflict, localServices, rejectConflicts } from '../placement.ts';
+import { type Plan, planSpread } from '../plan.ts';
+import { keysOf } from '../project.ts';
+import { MOVING_GUIDE } from '../storage.ts';
+import type { PendingMove } from './record.ts';
+
+/** Only the move sets this variable for Compose. */
+export const GUARD_VARIABLE = 'TSFLANNEL_MOVING';
+/** A line of the override that makes plain Compose fail while only a part of the data is in place. */
+export const GUARD_LINE: string = `x-move: "\${${GUARD_VARIABLE}:?a move has not finished; repeat tsflannel spread with --data-from}"\n`;
+
+export function isGuarded({ earlierOverride }: Facts): boolean {
+  return earlierOverride.includes(GUARD_LINE);
+}
+
+/** Whether Compose may have started the services on the moved data, which then counts as the current data. */
+export function isSettled(move: PendingMove, facts: Facts): boolean {
+  return move.phase === 'installed' && !isGuarded(facts);
+}
+
+export function servicesOf({ containers }: Pick<PendingMove, 'containers'>): readonly string[] {
+  return containers.map(({ service }) => service);
+}
+
+export function incomingOf({ host, parts }: PendingMove): NonNullable<Facts['incoming']> {
+  return { host, sources: parts.flatMap(({ sources }) => sources) };
+}
+
+export function unfinishedConflict(move: PendingMove): Conflict {
+  return {
+    text: `The move of ${shortList(servicesOf(move))} from ${move.host} has not finished.`,
+    fix: `Run "${move.command}" to complete it. To give it up, see "If a move fails" in ${MOVING_GUIDE}.`,
+  };
+}
+
+/** What the user has to confirm before a pending move is given up. */
+export function abandonmentRisk(move: PendingMove): string {
+  const origins = shortList(move.parts.map(({ origin }) => origin));
+  const data = origins === '' ? '' : ` ${move.host} still has the data, in ${origins}.`;
+  return `The unfinished move of ${shortList(servicesOf(move))} would be given up, and its staged copy deleted.${data} Start the service there yourself.`;
+}
+
+/**
+ * Plans a `spread` that moves no data. A placement that has none of the pending move's services here gives that move
+ * up. Throws TsflannelError (exit 7) for any other placement, unless the move has only its last step left.
+ */
+export function planDespite(move: PendingMove | null, facts: Facts): Plan {
+  if (move === null) return planSpread(facts);
+  if (isSettled(move, facts)) return planSpread({ ...facts, incoming: incomingOf(move) });
+  const local = keysOf(localServices(facts.placement));
+  if (servicesOf(move).some((key) => local.includes(key))) rejectConflicts([unfinishedConflict(move)]);
+  const plan = planSpread(facts);
+  return { ...plan, risks: [abandonmentRisk(move), ...plan.risks] };
+}

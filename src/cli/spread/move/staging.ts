@@ -1,0 +1,52 @@
+/**
+ * The places where a copy lies until it is complete: a hidden directory beside its destination, or a volume of its own.
+ * Each is on its destination's file system, so that one rename puts the copy in place. A move deletes nothing else.
+ */
+import { chmod, lstat } from 'node:fs/promises';
+import { createDirectory } from '../../../lib/files/directory.ts';
+import { runTool } from '../../../linux/tools.ts';
+import type { Docker } from '../docker.ts';
+import { type Part, type PendingMove, writePendingMove } from './record.ts';
+
+/** Creates a part's staging directory unless it exists, and returns its path. Only root can enter it. */
+export async function provideStaging(docker: Docker, { kind, staging }: Part): Promise<string> {
+  if (kind === 'directory') await createDirectory(staging, 0o755);
+  const path = kind === 'directory' ? staging : await docker.createVolume(staging);
+  await chmod(path, 0o700);
+  return path;
+}
+
+export async function discardStaging(docker: Docker, parts: readonly Part[]): Promise<void> {
+  for (const { kind, staging } of parts) {
+    if (kind === 'directory') await runTool('rm', ['-rf', '--one-file-system', '--', staging]);
+    else await docker.removeVolume(staging);
+  }
+}
+
+/** Ends a move that is complete or given up: deletes what is left in its staging directories, and then its record. */
+export async function discardMove(
+  docker: Docker,
+  placements: string,
+  project: string,
+  move: PendingMove,
+): Promise<void> {
+  await discardStaging(docker, move.parts);
+  await writePendingMove(placements, project, null);
+}
+
+/** Writes the file systems of these paths to their disks. */
+export async function flush(paths: readonly string[]): Promise<void> {
+  if (paths.length > 0) await runTool('sync', ['--file-system', '--', ...paths]);
+}
+
+/** Identifies a directory across renames; null if it is missing. A new directory may get a deleted one's inode. */
+export async function identityOf(path: string): Promise<string | null> {
+  const found = await lstat(path, { bigint: true }).catch(() => null);
+  return found === null ? null : `${found.ino}@${found.mtimeNs}`;
+}
+
+/** Where a part's complete copy is now; null if there is none, or somebody has deleted or changed it. */
+export async function findCopy({ copy }: Part): Promise<string | null> {
+  for (const path of copy?.paths ?? []) if ((await identityOf(path)) === copy?.identity) return path;
+  return null;
+}

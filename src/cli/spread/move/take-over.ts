@@ -1,0 +1,180 @@
+/** The steps of a move on the old host: stop the containers, copy their data, and remove them. */
+import { deadline } from '../../../lib/async/deadline.ts';
+import { pollUntil } from '../../../lib/async/poll.ts';
+import { EXIT, messageOf, shortList, TsflannelError } from '../../../lib/errors.ts';
+import { DEFAULT_WAIT_MS } from '../../options.ts';
+import { rejectConflicts } from '../placement.ts';
+import { type Mover, type Source, writerConflicts } from './check.ts';
+import { copyParts, type StagedPart } from './copy.ts';
+import { userConflicts } from './destinations.ts';
+import type { Journal } from './journal.ts';
+import type { OldContainer } from './record.ts';
+import { isUntouched } from './resume.ts';
+import { discardStaging, provideStaging } from './staging.ts';
+
+const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
+const KILLED_EXIT_CODE = 137;
+/** Agents know of each other's containers within two seconds. */
+const STOP_SEEN_MS = 15_000;
+const POLL_MS = 200;
+
+/**
+ * Stops the old containers, and brings the move to the phase `copied`. If that fails or is interrupted, it starts them
+ * again, and throws a TsflannelError that says how things stand.
+ */
+export async function stopAndCopy(run: Mover, journal: Journal): Promise<void> {
+  using interruption = listenForSignals();
+  /** The containers that Docker was asked to stop. It goes on with that even if the request is lost. */
+  const stopping = new Set<OldContainer>();
+  try {
+    await journal.update({});
+    const staged: StagedPart[] = [];
+    for (const part of journal.move.parts)
+      staged.push({ part, path: await provideStaging(run.docker, part) });
+
+    const containers: OldContainer[] = [];
+    for (const container of journal.move.containers) {
+      stopping.add(container);
+      containers.push(await stop(run, journal.move.host, container, interruption.signal));
+      stopping.delete(container);
+    }
+    const { now: begunAt } = await run.oldHost.engine();
+    const parts = await copyParts(run, journal.move, staged, interruption.signal);
+    await journal.update({ phase: 'copied', begunAt, containers, parts });
+    await requireCurrentCopy(run, journal, containers);
+    interruption.signal.throwIfAborted();
+  } catch (error) {
+    const cause = interruption.signal.aborted ? moveError('The move was interrupted.') : error;
+    throw withOutcome(cause, await rollBack(run, journal, stopping));
+  }
+}
+
+/** A second signal ends the process at once. */
+function listenForSignals(): Disposable & { readonly signal: AbortSignal } {
+  const controller = new AbortController();
+  const abort = (): void => controller.abort();
+  for (const name of SIGNALS) process.once(name, abort);
+  return {
+    signal: controller.signal,
+    [Symbol.dispose]: () => {
+      for (const name of SIGNALS) process.off(name, abort);
+    },
+  };
+}
+
+async function stop(
+  { context, oldHost }: Mover,
+  host: string,
+  old: OldContainer,
+  signal: AbortSignal,
+): Promise<OldContainer> {
+  if (old.wasRunning) context.output.remark(`Stopping ${old.name} on ${host}`);
+  await oldHost.stop(old.id, signal);
+  const { startedAt, exitCode } = await oldHost.container(old.id);
+  if (old.wasRunning && exitCode === KILLED_EXIT_CODE)
+    context.output.remark(
+      `${old.name} did not stop within its stop_grace_period, and was killed. Its data is as after a crash.`,
+    );
+  return { ...old, startedAt };
+}
+
+/** The last checks before the old containers are removed: nothing has written to the data, and nothing uses its destination. */
+export async function requireCurrentCopy(
+  run: Mover,
+  journal: Journal,
+  containers: readonly OldContainer[],
+): Promise<void> {
+  const { move, site, plan } = journal;
+  await requireUntouched(run, move.host, containers);
+  const [writers, users, isSeenStopped] = await Promise.all([
+    writerConflicts(run, move),
+    userConflicts(site, move.parts, plan.leftovers),
+    pollUntil(() => areListedAsStopped(run, containers), deadline(STOP_SEEN_MS), POLL_MS),
+  ]);
+  await requireUntouched(run, move.host, containers);
+  rejectConflicts([...writers, ...users]);
+  // A clone of the old host has the same container ids.
+  if (!isSeenStopped)
+    throw moveError(
+      `The agent on ${move.host} still reports a container as running that was stopped on ${run.oldHost.destination}.`,
+      'Make sure that this is the same machine, and not a clone of it.',
+    );
+}
+
+async function requireUntouched(
+  { oldHost }: Mover,
+  host: string,
+  containers: readonly OldContainer[],
+): Promise<void> {
+  for (const old of containers)
+    if (!isUntouched(old, await oldHost.container(old.id)))
+      throw moveError(`${old.name} was started on ${host} during the move, so the copy is outdated.`);
+}
+
+async function areListedAsStopped({ context }: Mover, containers: readonly OldContainer[]): Promise<boolean> {
+  const listed = await context.ask('applications', { withConnections: false }, DEFAULT_WAIT_MS);
+  return !listed.containers.some(
+    ({ id, state, stale }) =>
+      id && !stale && state !== 'stopped' && containers.some((old) => old.id.startsWith(id)),
+  );
+}
+
+/** Removes the old containers that are left. From here on, the move can only go forward. */
+export async function removeOldContainers(
+  { context, oldHost }: Mover,
+  source: Source,
+  containers: readonly OldContainer[],
+): Promise<void> {
+  for (const { id, name } of containers) {
+    await oldHost.remove(id);
+    context.output.remark(`Removed ${name} on ${source.host}.`);
+  }
+  await oldHost.flush(source.engine);
+}
+
+/** Returns the sentences on how things stand, and on how to go on. */
+async function rollBack(
+  { docker, oldHost }: Mover,
+  journal: Journal,
+  stopping: ReadonlySet<OldContainer>,
+): Promise<Outcome> {
+  const { host, containers, parts, phase } = journal.move;
+  const running = containers.filter(({ wasRunning }) => wasRunning).toReversed();
+  const names = running.map(({ name }) => name);
+  const ignore = (): void => undefined; // the next attempt cleans up, and the first error matters more
+  try {
+    for (const { id } of stopping) await oldHost.stop(id, new AbortController().signal);
+    for (const { id } of running) await oldHost.start(id);
+  } catch {
+    if (phase === 'copying') await discardStaging(docker, parts).catch(ignore);
+    return {
+      text: `${shortList(names)} may be stopped on ${host}, which still has all data.`,
+      fix: `Repeat the command to complete the move. Until then, "docker start ${names.join(' ')}" on ${host} ends the downtime.`,
+    };
+  }
+  await journal.cancel().catch(ignore);
+  const state =
+    names.length === 0
+      ? 'Nothing has moved.'
+      : `Nothing has moved, and ${shortList(names)} runs on ${host} again.`;
+  return { text: state, fix: 'Repeat the command to try again.' };
+}
+
+export interface Outcome {
+  readonly text: string;
+  readonly fix: string;
+}
+
+/** An error with further lines that say in which state it has left the move. */
+export function withOutcome(error: unknown, { text, fix }: Outcome): TsflannelError {
+  const { refusal } =
+    error instanceof TsflannelError ? error : moveError(`The move failed: ${messageOf(error).trim()}.`);
+  return new TsflannelError(
+    { ...refusal, text: `${refusal.text}\n${text}`, fix: `${refusal.fix}\n${fix}`.trim() },
+    { cause: error },
+  );
+}
+
+function moveError(text: string, fix = ''): TsflannelError {
+  return TsflannelError.of('move-failed', EXIT.failed, text, fix);
+}

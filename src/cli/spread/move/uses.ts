@@ -1,0 +1,62 @@
+/** Finds the other containers that would disturb a move, on the old host and on the new one. Pure. */
+import { shortList } from '../../../lib/errors.ts';
+import { isSystemPath } from '../../../runtime/containers/data-mounts.ts';
+import type { Volume } from '../docker.ts';
+import type { Conflict } from '../placement.ts';
+import { boundPath, MOVING_GUIDE, overlap, sourceText } from '../storage.ts';
+
+/** A container's mount, by its path on the host. */
+export interface Use {
+  readonly container: string;
+  readonly path: string;
+}
+
+export const MANUAL_WAY: string = `move the service as in "Move data by hand" in ${MOVING_GUIDE}`;
+
+/** The path of a volume or bind mount on its host. A volume without a directory keeps its name. */
+export function hostPath(source: string, volumes: readonly Volume[]): string {
+  const volume = volumes.find(({ Name }) => Name === source);
+  return volume === undefined ? source : (boundPath(volume.Options ?? {}) ?? (volume.Mountpoint || source));
+}
+
+export function isWithin(path: string, directory: string): boolean {
+  return path === directory || path.startsWith(`${directory}/`);
+}
+
+/** Tools that manage or back up a host mount these whole, and write no application's data. */
+function isWholeHost(path: string): boolean {
+  return isSystemPath(path) || path.endsWith('/docker/volumes');
+}
+
+/** `path` is where `origin` is on the old host, and `writers` are the writable mounts of the containers that keep running. */
+export function writerConflict(
+  host: string,
+  origin: string,
+  path: string,
+  writers: readonly Use[],
+): readonly Conflict[] {
+  const names = containersOf(writers.filter((use) => !isWholeHost(use.path) && overlap(use.path, path)));
+  if (names.length === 0) return [];
+  return [
+    {
+      text: `Container ${shortList(names)} on ${host} can write to ${sourceText(origin)} during the copy.`,
+      fix: `Run "docker stop ${names.join(' ')}" on ${host}.`,
+    },
+  ];
+}
+
+/** A container that mounts only a parent of the destination sees the moved directory, and so is no obstacle. */
+export function userConflict(destination: string, path: string, uses: readonly Use[]): readonly Conflict[] {
+  const names = containersOf(uses.filter((use) => isWithin(use.path, path)));
+  if (names.length === 0) return [];
+  return [
+    {
+      text: `Container ${shortList(names)} on this host uses ${sourceText(destination)}, which the move would replace.`,
+      fix: `If it has no current data there, run "docker stop ${names.join(' ')} && docker rm ${names.join(' ')}", which keeps its data. Otherwise ${MANUAL_WAY}.`,
+    },
+  ];
+}
+
+function containersOf(uses: readonly Use[]): readonly string[] {
+  return [...new Set(uses.map(({ container }) => container))];
+}
