@@ -18,6 +18,7 @@ import { measureFleet, SHORT_FLEET, WHOLE_FLEET } from './fleet.ts';
 import { fleetEventTable, measureFleetEvents } from './fleet-events.ts';
 import { jobsTable, measureJobs } from './jobs.ts';
 import { measureMachine, measureNetwork } from './machine.ts';
+import { measureMoves, movesTable } from './moves.ts';
 import { measureNames } from './names.ts';
 import { measureNeighbours, neighboursTable } from './neighbours.ts';
 import { measureNodes, nodesTable } from './nodes.ts';
@@ -90,6 +91,7 @@ const ports = isAsked('ports') && { ports: await measurePorts() };
 const changes = isAsked('changes') ? await measureChanges(values, progress) : [];
 const churn = isAsked('churn') ? await measureChurn(values, progress) : [];
 const jobs = isAsked('jobs') ? await measureJobs(values, progress) : [];
+const moves = isAsked('moves') ? await measureMoves(values, progress) : [];
 const webUi = isAsked('web-ui') ? await measureWebUi(values, progress) : [];
 const fleetPlan = {
   ...(isShort ? SHORT_FLEET : WHOLE_FLEET),
@@ -124,6 +126,7 @@ const figures = {
   ...(changes.length > 0 && { changes }),
   ...(churn.length > 0 && { churn }),
   ...(jobs.length > 0 && { jobs }),
+  ...(moves.length > 0 && { moves }),
   ...(webUi.length > 0 && { webUi }),
   ...fleet,
   ...(fleetEvents.length > 0 && { fleetEvents }),
@@ -141,6 +144,7 @@ process.stderr.write(
     changesTable(changes) +
     churnTable(churn) +
     jobsTable(jobs) +
+    movesTable(moves) +
     webUiTable(webUi) +
     fleetEventTable(fleetEvents) +
     nodesTable(nodes) +

@@ -8,23 +8,21 @@ import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-
 import { ENGINES } from '../support/docker/docker-engine.ts';
 import {
   append,
-  copyLine,
   createStoreImage,
   databasesOn,
   removalIn,
-  setAsideLine,
   shopWith,
   store,
   storedRecords,
 } from '../support/docker/record-store.ts';
 import { box, SpreadProject } from '../support/docker/spread-project.ts';
+import { allowSsh } from '../support/docker/ssh-logins.ts';
 import { becomes } from '../support/eventually.ts';
 import type { Named } from '../support/lab/cluster.ts';
 import { useLab } from '../support/lab/use-lab.ts';
 import { unpackReleasedBuild } from '../support/releases/build.ts';
 
 const IDLE = 'exec sleep 1d';
-const HAS_DATA = 'The target has data.\n';
 const WITH_FILES = 'docker compose -f compose.yaml -f compose.spread.yaml';
 
 describe.each([
@@ -49,6 +47,7 @@ describe.each([
   useLab(async (lab) => {
     host = await composeHosts(lab, ENGINES.at(-1), ROUTER, true);
     await Promise.all(['a', 'b', 'c'].map((on) => createStoreImage(host(on))));
+    await allowSsh(host);
     shop = project('shop', shopWith('db'));
   });
 
@@ -99,7 +98,7 @@ describe.each([
     ).toContain('no such file');
   });
 
-  test('spread, status and why name a second database, and the guide does not copy it over the first', async () => {
+  test('spread, status and why name a second database, and no move copies it over the first', async () => {
     await shop.shell('a', 'docker network rm shop_default; rm .env; docker compose up -d --force-recreate');
     await append(host('a'), 'shop-db-1', 'stray');
     await host('a').agent.restart();
@@ -113,7 +112,7 @@ describe.each([
       () => shop.shell('a', 'tsflannel why db:5432 --from shop-web-1 --json'),
       /runs on both a and b/,
     );
-    expect(await shop.shell('b', `! (${copyLine(host('a'))})`)).toBe('In use by shop-db-1\n');
+    expect((await shop.refusal('b', 'a b=db --data-from a --yes')).text).toContain('db runs on both a and b');
     // The refusal comes before the command stops its source.
     expect(await databasesOn(host('a'))).toEqual(['shop-db-1']);
     const { text, fix } = await shop.refusal('a', 'a b=db --yes');
@@ -135,20 +134,16 @@ describe.each([
     await webReads('postgres', 'first\n');
   });
 
-  test('a move to an empty or older volume needs --yes, and a move by the guide does not', async () => {
+  test('a move to an empty or older volume needs --yes, and --data-from keeps the older volume', async () => {
     await shop.down(['b']);
     expect(await shop.refusal('a', 'a')).toMatchObject(needsYes('older copy in the volume shop_data'));
     expect(await shop.refusal('c', 'a c=postgres')).toMatchObject(
       needsYes('placed on b, and would start empty'),
     );
 
-    const copy = copyLine(host('b'), 'shop-postgres-1');
-    await shop.shell('b', 'docker compose create');
-    expect(await shop.shell('a', `! (${copy})`)).toBe(HAS_DATA);
-    await shop.shell('a', `${setAsideLine()} && ${copy}`);
-    expect(await shop.shell('a', `! (${setAsideLine()})`)).toBe(HAS_DATA);
-    await shop.down(['b']);
-    await shop.spread('a');
+    const { fix } = await shop.refusal('a', 'a --data-from b --yes');
+    await shop.shell('b', /"(docker compose create.*?)"/.exec(fix)?.[1] ?? 'false');
+    await shop.shell('a', 'tsflannel spread a --data-from b --yes');
     await webReads('postgres', 'first\n');
     expect(storedRecords(host('a')).toSorted()).toEqual(['first', 'stray']);
   });

@@ -12,20 +12,19 @@ import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-
 import { ENGINES } from '../support/docker/docker-engine.ts';
 import {
   append,
-  copyLine,
   createStoreImage,
   databasesOn,
-  setAsideLine,
   shopWith,
   storedRecords,
 } from '../support/docker/record-store.ts';
 import { SpreadProject } from '../support/docker/spread-project.ts';
+import { allowSsh } from '../support/docker/ssh-logins.ts';
 import { until } from '../support/eventually.ts';
 import type { Named } from '../support/lab/cluster.ts';
 import { useLab } from '../support/lab/use-lab.ts';
 import { SEED } from '../support/seed.ts';
 
-const STEPS = 200;
+const STEPS = Number(process.env['TSFLANNEL_TEST_STEPS'] ?? 200);
 const HOSTS = ['a', 'b'];
 
 const random = new Random(SEED);
@@ -36,7 +35,7 @@ let home = 'b';
 const acknowledged: string[] = [];
 /** The records of the last database that took a write without a warning. */
 let current: readonly string[] = [];
-/** Set from a `--yes` outside the guide until the next such write. */
+/** Set from a `--yes` outside a move until the next such write. */
 let hasConsent = false;
 /** The hosts whose last `spread` has placed the database elsewhere, and whose reservation the user has left alone. */
 const protectedHosts = new Set<string>();
@@ -100,24 +99,11 @@ async function spreadWithAdvice(on: string, dbHost: string): Promise<void> {
   if (error === undefined) home = dbHost;
 }
 
-/** The guide's `--yes` on the old host excuses nothing. */
-async function moveByGuide(): Promise<void> {
+/** The `--yes` of a move, and that on the old host, excuse nothing. */
+async function move(): Promise<void> {
   const [from, to] = [home, other(home)];
-  const container = `shop-${database}-1`;
-  if ((await databasesOn(host(from))).join() !== container || (await warns(from))) return;
-  if (!(await succeeds(from, `docker compose stop ${database}`))) return;
-  const copy = copyLine(host(from), container);
-  const isCopied =
-    (await succeeds(to, copy)) || (await succeeds(to, `${setAsideLine(`old_${events.length}`)} && ${copy}`));
-  if (!isCopied) return;
-  await shopOn(from).shell(from, `docker compose rm --force ${database}`);
-  if ((await spread(to, to))?.code === 'needs-yes') {
-    expect(
-      await succeeds(to, 'grep COMPOSE_FILE .env'),
-      'a fresh copy needs --yes only after a lost .env',
-    ).toBe(false);
-    await spread(to, to, '--yes');
-  }
+  if ((await databasesOn(host(from))).join() !== `shop-${database}-1` || (await warns(from))) return;
+  if ((await spread(to, to, `--data-from ${from} --yes`)) !== undefined) return;
   await spread(from, to, '--yes');
   home = to;
   note('moved', `to ${to}`);
@@ -136,10 +122,11 @@ async function copyDirectory(to: string): Promise<void> {
   );
 }
 
-/** Copies in whatever direction, so only the line's own checks protect the target. */
-async function copyData(to: string): Promise<void> {
-  if ((await databasesOn(host(to))).length === 0) return;
-  expect(await succeeds(to, copyLine(host(other(to)), `shop-${database}-1`))).toBe(false);
+/** Moves in whatever direction, so only the command's own checks protect the target. */
+async function moveOverDatabase(to: string): Promise<void> {
+  const found = await Promise.all(HOSTS.map((on) => databasesOn(host(on))));
+  if (!found.every((names) => names.includes(`shop-${database}-1`))) return;
+  expect((await spread(to, to, `--data-from ${other(to)} --yes`))?.code).toBe('cannot-spread');
 }
 
 async function spreadEverywhere(first: string): Promise<void> {
@@ -164,12 +151,12 @@ const ACTIONS: readonly (readonly [name: string, weight: number, run: (on: strin
   ['up without the placement', 1, (on) => startWithoutPlacement(on, 'docker compose -f compose.yaml up -d')],
   ['down', 2, (on) => succeeds(on, 'docker compose down')],
   ['copy the directory', 2, copyDirectory],
-  ['copy data over a database', 1, copyData],
+  ['move over a database', 1, moveOverDatabase],
   ['revert .env and up', 1, (on) => startWithoutPlacement(on, ': >.env; docker compose up -d')],
   ['remove the reservation and up', 1, overrideReservation],
   ['usual line, then up without the placement', 2, missFreshPlacement],
   ['rename', 1, rename],
-  ['move by the guide', 3, moveByGuide],
+  ['move', 3, move],
 ];
 
 async function warns(on: string): Promise<boolean> {
@@ -195,6 +182,7 @@ describe(`random steps, TSFLANNEL_TEST_SEED=${SEED}`, () => {
   useLab(async (lab) => {
     host = await composeHosts(lab, ENGINES.at(-1), ROUTER, true);
     await Promise.all(HOSTS.map((on) => createStoreImage(host(on))));
+    await allowSsh(host);
     shopOn('a').write(shopWith(database));
     await spreadEverywhere('a');
   });

@@ -1,7 +1,6 @@
-/** A stand-in for PostgreSQL in the project `shop` that appends records to a file, and the guide's lines that move its data. */
+/** A stand-in for PostgreSQL in the project `shop` that appends records to a file. */
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { commandLine, sshTo } from '../manual/manual.ts';
 import type { GuideHost } from './compose-guide.ts';
 import { box } from './spread-project.ts';
 
@@ -60,16 +59,6 @@ export function storedRecords({ agent }: GuideHost): readonly string[] {
   const volumes = join(agent.host.directory, 'docker/volumes');
   const files = readdirSync(volumes).map((name) => join(volumes, name, '_data/records'));
   return files.filter(existsSync).flatMap((file) => linesOf(readFileSync(file, 'utf8')));
-}
-
-/** To be run on the new host. It stops the container that it copies from. */
-export function copyLine(from: GuideHost, container = 'shop-db-1'): string {
-  const line = commandLine('moving.md', 'shop_data:/to').replaceAll('shop-db-1', container);
-  return `{ ${sshTo(from.engine.socket)}${line}\n}`;
-}
-
-export function setAsideLine(volume = 'shop_data_old'): string {
-  return commandLine('moving.md', 'shop_data_old').replace('shop_data_old', volume);
 }
 
 /** The command in a message that removes containers. */

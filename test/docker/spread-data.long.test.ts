@@ -1,0 +1,287 @@
+/**
+ * `spread --data-from` over a real sshd, between Docker 28 on host a, 20.10 on b and 26 on c: what it copies, what it
+ * refuses, and what it does when the copy fails. Only in the long run.
+ */
+import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect, test } from 'vitest';
+import { run } from '../support/command.ts';
+import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
+import { ENGINES } from '../support/docker/docker-engine.ts';
+import { listingOf, MovingStore } from '../support/docker/moving-store.ts';
+import { box, client, SpreadProject, server } from '../support/docker/spread-project.ts';
+import { allowSsh, loginsAt } from '../support/docker/ssh-logins.ts';
+import type { Named } from '../support/lab/cluster.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+
+const TO_B = 'a=web b=db --data-from root@a';
+const TO_A = 'a --data-from b';
+const IDLE = 'exec sleep 1d';
+
+let host: Named<GuideHost>;
+let shop: MovingStore;
+
+useLab(async (lab) => {
+  host = await composeHosts(lab, ENGINES.at(-1), ROUTER, true);
+  await allowSsh(host);
+  shop = new MovingStore(host);
+  await shop.shell('a', 'docker compose up --detach');
+  await shop.fill('a');
+});
+
+const startedAt = (on: string, name = 'shop-db-1'): Promise<string> =>
+  host(on).engine.docker(['inspect', '--format={{.State.Status}} {{.State.StartedAt}}', name]);
+
+/** Runs `work` while a script stands in for a program of a host. */
+async function withProgram<T>(on: string, name: string, script: string, work: () => Promise<T>): Promise<T> {
+  const path = join(host(on).agent.host.directory, 'bin', name);
+  const original = existsSync(path) ? readFileSync(path) : null;
+  writeFileSync(path, `#!/bin/sh\n${script}\n`, { mode: 0o755 });
+  try {
+    return await work();
+  } finally {
+    if (original === null) rmSync(path);
+    else writeFileSync(path, original);
+  }
+}
+
+/** Runs the commands in a move's last lines. */
+async function followAdvice(project: SpreadProject, output: string): Promise<void> {
+  const steps = [...output.matchAll(/^ {2}on (\w): (.*)/gm)];
+  expect(steps).not.toEqual([]);
+  for (const [, on = '', line = ''] of steps) await project.shell(on, line);
+}
+
+test('a dry run and a missing --yes show what would move, and change nothing', async () => {
+  const before = await startedAt('a');
+  const { move, risks } = JSON.parse(await shop.shell('b', `tsflannel spread ${TO_B} --dry-run --json`));
+  expect(move.mounts.map(({ kind }: { kind: string }) => kind).toSorted()).toEqual([
+    'anonymous',
+    'directory',
+    'volume',
+  ]);
+  for (const { bytes } of move.mounts) expect(bytes).toBeGreaterThan(3_000_000);
+  expect(move.staying).toEqual([
+    { service: 'db', source: expect.stringContaining('db.conf'), reason: 'configuration' },
+  ]);
+  expect(risks).toEqual([
+    expect.stringContaining('db would be down'),
+    expect.stringContaining('(web) are cut off from db'),
+  ]);
+  expect(await shop.refusal('b', TO_B)).toMatchObject({ code: 'needs-yes' });
+  expect(await startedAt('a')).toBe(before);
+  expect(await shop.shell('b', 'docker volume ls --quiet; ls -A')).toBe('compose.yaml\ndb.conf\n');
+});
+
+test.each([
+  ['a failed login', 'b', 'true', 'nobody@a', /Permission denied.*ssh -A/s, 'true'],
+  ['a host without the container', 'b', 'true', 'c', /c has no container of db/, 'true'],
+  [
+    'another writer',
+    'a',
+    'docker run -dit --name other -v shop_data:/d busybox',
+    'a',
+    /other on a can write/,
+    'docker rm -f other',
+  ],
+  [
+    'a writer that reaches the directory through a link',
+    'a',
+    'ln -s shop ../link && docker run -dit --name other -v $PWD/../link/files:/d busybox',
+    'a',
+    /other on a can write/,
+    'docker rm -f other',
+  ],
+  [
+    'a target in use',
+    'b',
+    'docker create --name other -v shop_data:/d busybox',
+    'a',
+    /other on this host uses/,
+    'docker rm other && docker volume rm shop_data',
+  ],
+  [
+    'a link out of the project',
+    'b',
+    'mkdir ../out && ln -s ../out files',
+    'a',
+    /outside the project/,
+    'rm files',
+  ],
+  [
+    'a missing image',
+    'b',
+    'docker tag busybox kept && docker rmi busybox',
+    'a',
+    /compose pull/,
+    'docker tag kept busybox',
+  ],
+])('%s is refused without downtime', async (_, on, setUp, from, message, cleanUp) => {
+  const before = await startedAt('a');
+  await shop.shell(on, setUp);
+  const { text, fix } = await shop.refusal('b', `a=web b=db --yes --data-from ${from}`);
+  await shop.shell(on, cleanUp);
+  expect(`${text} ${fix}`).toMatch(message);
+  expect(await startedAt('a')).toBe(before);
+});
+
+test('a mount point, and a disk without enough space, are refused without downtime', async () => {
+  const before = await startedAt('a');
+  const attempt = `! tsflannel spread ${TO_B} --yes 2>&1`;
+  // Each line of the shell has a mount namespace of its own.
+  expect(await shop.shell('b', `mkdir files && mount --bind files files && ${attempt}`)).toContain(
+    'is a mount point',
+  );
+  const small = 'cp -a . ../saved && mount -t tmpfs -o size=1m none . && cd "$PWD" && cp -a ../saved/. .';
+  expect(await shop.shell('b', `${small} && ${attempt}`)).toMatch(/The copy needs 3.0 MB/);
+  expect(await startedAt('a')).toBe(before);
+});
+
+test('a project that was never spread moves whole, with one login, and the old host keeps its data', async () => {
+  await shop.addRow('a');
+  const oldPaths = await shop.paths('a');
+  const listing = await listingOf(oldPaths);
+  const logins = loginsAt(host('a'));
+  const output = await shop.shell('b', `umask 077; tsflannel spread ${TO_B} --yes`);
+  expect(loginsAt(host('a'))).toBe(logins + 1);
+  expect(await listingOf(await shop.paths('b'))).toEqual(listing);
+  expect(await listingOf(oldPaths)).toEqual(listing);
+  expect(await shop.services('a')).toEqual(['web']);
+  expect(await shop.remnants('b')).toBe('');
+  expect(await shop.shell('b', 'docker volume ls --quiet --filter label=backup=daily')).toBe('shop_data\n');
+  expect(await shop.shell('b', 'docker compose up --detach 2>&1')).not.toMatch(/warn|Recreate/i);
+  expect(output).toMatch(/cut off from db.*"docker compose up" there would start the old data/s);
+  await followAdvice(shop, output);
+});
+
+test('repeating a finished move changes nothing, and an outdated source replaces nothing', async () => {
+  await shop.addRow('b');
+  const paths = await shop.paths('b');
+  const [before, listing] = [await startedAt('b'), await listingOf(paths)];
+  await shop.shell('b', `tsflannel spread ${TO_B}`);
+  expect(await startedAt('b')).toBe(before);
+
+  await shop.shell('a', 'docker compose up --no-start --scale db=1 db');
+  expect((await shop.refusal('b', `${TO_B} --yes`)).text).toContain('on both a and b');
+  expect((await shop.refusal('c', 'a=web c=db --data-from a --yes')).text).toContain('db is placed on b');
+  await shop.shell('a', 'docker rm shop-db-1');
+  expect(await listingOf(paths)).toEqual(listing);
+});
+
+/** Expects that a move to host a fails, and that the database then runs on b as before. */
+async function expectRollback(attempt: () => Promise<string>, message: RegExp): Promise<void> {
+  const listings = (): Promise<readonly string[]> =>
+    listingOf([...shop.directories('a'), ...shop.directories('b')]);
+  const before = await listings();
+  const output = await attempt();
+  expect(output).toMatch(message);
+  expect(output).toMatch(/shop-db-1 runs on b again/);
+  expect(await shop.running()).toEqual(['b']);
+  expect(await shop.remnants('a')).toBe('');
+  expect(await listings()).toEqual(before);
+}
+
+/** A move to host a that fails, with these commands in place of each extraction. */
+function withTar(script: string): () => Promise<string> {
+  const wrapper = `[ "$1" = --extract ] || exec /usr/bin/tar "$@"\n${script}`;
+  return () =>
+    withProgram('a', 'tar', wrapper, () => shop.shell('a', `! tsflannel spread ${TO_A} --yes 2>&1`));
+}
+
+test('the old container runs again after a full disk', async () => {
+  const full = `exec unshare --mount sh -c 'mount -t tmpfs -o size=1m none . && cd "$PWD" && exec /usr/bin/tar "$@"' tar "$@"`;
+  await expectRollback(withTar(full), /No space left|Wrote only/);
+});
+
+test('the old container runs again after a lost connection', async () => {
+  const sessions = `$(sed 's|[0-9][0-9]*|/proc/&/cmdline|g' /proc/$PPID/task/$PPID/children)`;
+  const disconnect = `ssh -o "$(cat ${sessions} | grep -zm1 ControlPath | tr -d '\\0')" -O exit b 2>/dev/null`;
+  await expectRollback(withTar(`${disconnect}; exec /usr/bin/tar "$@"`), /Cannot reach Docker on b/);
+});
+
+test('the old container runs again after Ctrl-C', async () => {
+  await expectRollback(withTar('kill -INT $PPID; exec /usr/bin/tar "$@"'), /interrupted/);
+});
+
+test('a start of the old container during the copy voids it', async () => {
+  const start = `DOCKER_HOST=${host('b').engine.socket} docker start shop-db-1 >/dev/null`;
+  await expectRollback(withTar(`/usr/bin/tar "$@" && ${start}`), /was started on b during the move/);
+});
+
+test('a copy that is smaller than its volume is not used', async () => {
+  // Docker skips a file that it cannot read. To the command, that looks like a megabyte more in the volume.
+  const { client: docker } = host('b').engine;
+  const script = `
+    read -r request
+    case $request in
+      *system/df*) { echo "$request"; cat; } | ${docker} "$@" | sed -u 's/"Size":3/"Size":4/g';;
+      *) { echo "$request"; cat; } | ${docker} "$@";;
+    esac`;
+  const attempt = () =>
+    withProgram('b', 'docker', script, () => shop.shell('a', `! tsflannel spread ${TO_A} --yes 2>&1`));
+  await expectRollback(attempt, /only \d+ of \d+ bytes have arrived/);
+});
+
+test('plain spread starts nothing while a move is pending, and another placement gives the move up', async () => {
+  await withTar('kill -9 $PPID')();
+  expect(await shop.running()).toEqual([]);
+  expect(await shop.refusal('a', 'a --yes')).toMatchObject({
+    fix: expect.stringContaining(`tsflannel spread ${TO_A}`),
+  });
+  expect(await shop.refusal('a', 'a=web b=db')).toMatchObject({
+    code: 'needs-yes',
+    text: expect.stringContaining('given up'),
+  });
+  await shop.shell('a', 'tsflannel spread a=web b=db --yes');
+  expect(await shop.remnants('a')).toBe('');
+  await shop.shell('b', 'docker compose start');
+});
+
+test('a second command is refused during a move, and a move back keeps the older data apart', async () => {
+  const older = await listingOf(shop.directories('a'));
+  const listing = await listingOf(await shop.paths('b'));
+  const second = `cd ${shop.directory('a')} && tsflannel spread ${TO_A} --yes >../second 2>&1 </dev/null`;
+  const output = await withProgram(
+    'a',
+    'tar',
+    `[ "$1" != --extract ] || (${second}); exec /usr/bin/tar "$@"`,
+    () => shop.shell('a', `tsflannel spread ${TO_A} --yes 2>&1`),
+  );
+  expect(await shop.shell('a', 'cat ../second')).toContain('Another "tsflannel spread" is moving data');
+  expect(await listingOf(await shop.paths('a'))).toEqual(listing);
+  expect(await listingOf(shop.directories('a'))).toEqual(expect.arrayContaining([...older]));
+  expect(output).toMatch(/Keeping the older data of the volume shop_data in the volume shop_data_before-\d/);
+  expect(output).toContain('on b: tsflannel spread --leave');
+  await run(['sh', '-c', 'test -d files.before-*'], { cwd: shop.directory('a') });
+});
+
+test('services that share a volume move together, once their dependency spans hosts, and a killed one is named', async () => {
+  const wiki = new SpreadProject(host, 'wiki');
+  wiki.write({
+    services: {
+      cache: server('hello'),
+      app: client('cache', 'service_healthy', {
+        volumes: ['pages:/pages'],
+        stop_signal: 'SIGHUP',
+        stop_grace_period: '1s',
+      }),
+      proxy: box(IDLE, { volumes: ['pages:/pages:ro'] }),
+      worker: box(IDLE),
+    },
+    volumes: { pages: {} },
+  });
+  await wiki.shell(
+    'a',
+    'docker compose up --detach && docker compose exec app sh -c "echo page >/pages/one"',
+  );
+  const line = 'a=cache c=app,proxy,worker --data-from a --yes';
+  const { text, fix } = await wiki.refusal('c', line);
+  expect(text).toContain('app would wait for cache on a');
+  await wiki.shell('a', `${/"(tsflannel network create.*?)"/.exec(fix)?.[1]} && tsflannel spread a`);
+
+  const output = await wiki.shell('c', `tsflannel spread ${line} 2>&1`);
+  expect(output).toContain('wiki-app-1 did not stop within its stop_grace_period');
+  expect(await wiki.exec('c', 'proxy', 'cat /pages/one')).toBe('page\n');
+  await followAdvice(wiki, output);
+  expect(await wiki.services('a')).toEqual(['cache']);
+});

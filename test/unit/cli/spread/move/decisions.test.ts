@@ -1,0 +1,224 @@
+/** The decisions of `spread --data-from` on host a, for the service `db` that comes from host b. */
+import { describe, expect, test } from 'vitest';
+import type { ContainerMount, Volume } from '../../../../../src/cli/spread/docker.ts';
+import { recordOf } from '../../../../../src/cli/spread/history.ts';
+import {
+  arrivalsOf,
+  arrivingServices,
+  missingServices,
+  movingArrivals,
+  placedConflicts,
+  sourceConflicts,
+  withoutOldContainers,
+} from '../../../../../src/cli/spread/move/arrivals.ts';
+import { otherMounts, pairConflicts, pairsOf } from '../../../../../src/cli/spread/move/mounts.ts';
+import type { RemoteContainer } from '../../../../../src/cli/spread/move/old-host.ts';
+import { GUARD_LINE, planDespite } from '../../../../../src/cli/spread/move/pending.ts';
+import type { Part, PendingMove } from '../../../../../src/cli/spread/move/record.ts';
+import { isStillCurrent, replacedVolumeConflicts } from '../../../../../src/cli/spread/move/resume.ts';
+import { userConflict, writerConflict } from '../../../../../src/cli/spread/move/uses.ts';
+import { planSpread } from '../../../../../src/cli/spread/plan.ts';
+import { dbOn, factsOf, localContainer, mount, type Sample } from '../samples.ts';
+
+const VOLUME: ContainerMount = { type: 'volume', source: 'shop_data', target: '/data', isWritable: true };
+const bind = (source: string, more = {}): ContainerMount => ({ ...VOLUME, type: 'bind', source, ...more });
+const volume = (more = {}): Volume => ({
+  Name: 'shop_data',
+  Driver: 'local',
+  Mountpoint: '',
+  Options: null,
+  ...more,
+});
+
+function old(
+  service: string,
+  mounts: readonly ContainerMount[],
+  more: Partial<RemoteContainer> = {},
+): RemoteContainer {
+  return {
+    ...localContainer(service, { mounts }),
+    id: service,
+    startedAt: 'noon',
+    imageVolumes: [],
+    ...more,
+  };
+}
+
+const ON_B = recordOf(factsOf({ db: mount('data') }), 0);
+const HERE = recordOf(factsOf({ line: 'a', db: mount('data') }), 0);
+const ARRIVING: Sample = {
+  line: 'a',
+  db: mount('data'),
+  earlier: ON_B,
+  cluster: { containers: [dbOn('b')] },
+};
+
+function decide(sample: Sample, containers: readonly RemoteContainer[], volumes = [volume()]) {
+  const facts = factsOf({ ...ARRIVING, ...sample });
+  const arriving = arrivingServices(facts, []);
+  const moving = movingArrivals(facts, arrivalsOf(arriving, containers));
+  const pairs = pairsOf(facts, moving);
+  const others = moving.map((arrival) => otherMounts(facts, arrival, pairs, volumes));
+  const conflicts = [
+    ...placedConflicts(facts, []),
+    ...moving.flatMap((arrival) => sourceConflicts(facts, 'b', arrival, containers)),
+    ...pairConflicts(facts, pairs, volumes),
+    ...others.flatMap((each) => each.conflicts),
+  ];
+  return {
+    moving: moving.map(({ service }) => service.key),
+    missing: missingServices(facts, 'b', arriving, moving),
+    copied: pairs.map(({ from, to }) => `${from.source} > ${to.source}`),
+    staying: others.flatMap(({ staying }) => staying.map(({ reason }) => reason)),
+    refusal: conflicts.map(({ text }) => text).join('\n'),
+  };
+}
+
+describe('mounts', () => {
+  test('are matched by their path in the container', () => {
+    const anonymous = 'f'.repeat(64);
+    const sample = { db: mount('/opt/shop/pg'), imageVolumes: { db: ['/logs/'] } };
+    const mounts = [bind('/srv/shop/pg'), { ...VOLUME, source: anonymous, target: '/logs' }];
+    expect(decide(sample, [old('db', mounts)], [volume({ Name: anonymous })])).toMatchObject({
+      copied: ['/srv/shop/pg > /opt/shop/pg', `${anonymous} > anonymous:/logs`],
+      refusal: '',
+    });
+  });
+
+  test.each([
+    ['plugin rexray', { volume: { driver: 'rexray' } }, [VOLUME], {}],
+    ['plugin rexray', {}, [VOLUME], { Driver: 'rexray' }],
+    ['volume with options', {}, [VOLUME], { Options: { type: 'ext4', device: '/dev/sdb' } }],
+    ['outside the project', {}, [VOLUME], { Options: { o: 'bind', device: '/mnt/pg' } }],
+    ['outside the project', { db: mount('/srv/shop-pg') }, [bind('/srv/shop-pg')], {}],
+    ["project's directory itself", { db: mount('/srv/shop') }, [bind('/srv/shop')], {}],
+    ['subpath', {}, [{ ...VOLUME, subpath: 'pg' }], {}],
+    ['nested', {}, [VOLUME, bind('/srv/shop/pg.conf', { target: '/data/pg.conf', isWritable: false })], {}],
+    ['no mount for it at /more', {}, [VOLUME, bind('/srv/shop/more', { target: '/more' })], {}],
+  ])('are refused with "%s"', (reason, sample, mounts, settings) => {
+    expect(decide(sample, [old('db', mounts)], [volume(settings)]).refusal).toContain(reason);
+  });
+
+  test('on a file server stay behind, while their service moves', () => {
+    const options = { type: 'nfs', device: ':/pg' };
+    const decided = decide(
+      { volume: { driver_opts: options } },
+      [old('db', [VOLUME])],
+      [volume({ Options: options })],
+    );
+    expect(decided).toMatchObject({ moving: ['db'], copied: [], staying: ['shared storage'], refusal: '' });
+  });
+});
+
+describe('services', () => {
+  test('that share a volume move together, clients first', () => {
+    const web = { ...mount('data', true), depends_on: { db: { condition: 'service_started' } } };
+    const containers = [old('db', [VOLUME]), old('web', [{ ...VOLUME, isWritable: false }])];
+    expect(decide({ web, earlier: null }, containers)).toMatchObject({ moving: ['web', 'db'], refusal: '' });
+  });
+
+  test('without data, or with per-host volumes, do not move', () => {
+    const db = { ...mount('data'), labels: { 'io.tsflannel.volumes': 'per-host' } };
+    expect(decide({ db, earlier: null }, [old('db', [VOLUME]), old('web', [])])).toMatchObject({
+      moving: [],
+      missing: [],
+    });
+  });
+
+  test('with data do not start empty if the old host has no container', () => {
+    expect(decide({}, []).missing).toEqual(['db']);
+  });
+
+  test('with several containers are refused', () => {
+    expect(decide({}, [old('db', [VOLUME]), old('db', [VOLUME])]).refusal).toContain('several containers');
+  });
+
+  test.each<[string, Sample]>([
+    ['already placed on this host', { earlier: HERE }],
+    ['placed on c', { claims: [{ service: 'db', host: 'c' }] }],
+    ['placed on c', { cluster: { containers: [dbOn('b', { placedOn: 'c' })] } }],
+    ['placed on c', { earlier: recordOf(factsOf({ line: 'a c=db' }), 0), unreachableHosts: ['c'] }],
+  ])('do not come from a host that may be outdated: "%s"', (text, sample) => {
+    expect(decide(sample, [old('db', [VOLUME])]).refusal).toContain(text);
+  });
+
+  test("waive only the old container and the missing data of spread's refusals", () => {
+    const plan = (sample: Sample) =>
+      planSpread({
+        ...withoutOldContainers(factsOf({ ...ARRIVING, ...sample }), 'b', ['db']),
+        incoming: { host: 'b', sources: ['shop_data'] },
+      });
+    expect(plan({ contents: { shop_data: 'empty' } })).toMatchObject({ risks: [], notices: [] });
+    expect(plan({ imageVolumes: { db: ['/more'] } }).risks[0]).toContain('would start empty');
+    expect(() => plan({ cluster: { containers: [dbOn('b'), dbOn('c')] } })).toThrow(
+      'still has a container on c',
+    );
+    expect(recordOf(plan({ earlier: null }), 0).droppedHosts).toEqual(['b']);
+  });
+});
+
+test.each([
+  ['/srv/shop/pg', 1, 1],
+  ['/srv/shop/pg/base', 1, 1],
+  ['/srv/shop', 1, 0],
+  ['/srv/shop/pg2', 0, 0],
+  ['/', 0, 0],
+])('a mount of %s is %i writer on the old host, and %i user on the new one', (path, writers, users) => {
+  const uses = [{ container: 'other', path }];
+  expect(writerConflict('b', '/srv/shop/pg', '/srv/shop/pg', uses)).toHaveLength(writers);
+  expect(userConflict('/srv/shop/pg', '/srv/shop/pg', uses)).toHaveLength(users);
+});
+
+describe('a pending move', () => {
+  const names = {
+    origin: 'shop_data',
+    destination: 'shop_data',
+    sources: ['shop_data'],
+    staging: '',
+    keptAs: '',
+  };
+  const part: Part = { kind: 'volume', service: 'db', target: '/data', bytes: 1, ...names };
+  const container = { service: 'db', id: 'db', name: 'shop-db-1', startedAt: 'noon', wasRunning: true };
+  const move: PendingMove = {
+    phase: 'copied',
+    host: 'b',
+    engine: '',
+    begunAt: 0,
+    command: 'the command',
+    containers: [container],
+    parts: [part],
+  };
+  const anonymous: PendingMove = { ...move, parts: [{ ...part, kind: 'anonymous' }] };
+  const stopped = (more = {}) => [old('db', [], { state: 'stopped', ...more })];
+
+  test.each([
+    ['is untouched', true, move, stopped(), []],
+    ['is gone', true, move, [], []],
+    ['runs', false, move, stopped({ state: 'running' }), []],
+    ['has run again', false, move, stopped({ startedAt: 'night' }), []],
+    ['was recreated', false, move, stopped({ id: 'new' }), []],
+    ['was recreated, has run, and is gone', false, move, [], ['new']],
+    ['was recreated without its anonymous volume, and is gone', true, anonymous, [], ['new']],
+    ['has run on its anonymous volume, and is gone', false, anonymous, [], ['db']],
+  ])('whose old container %s has a current copy: %s', (_, expected, pending, containers, starts) => {
+    expect(isStillCurrent(pending, container, containers, starts)).toBe(expected);
+  });
+
+  test("does not copy a recreated container's new anonymous volume", () => {
+    expect(replacedVolumeConflicts(anonymous, anonymous.parts)).toEqual([]);
+    expect(replacedVolumeConflicts(anonymous, [{ ...part, origin: 'new' }])).toHaveLength(1);
+  });
+
+  test('keeps plain spread from starting its service until all data is in place', () => {
+    const facts = factsOf({ ...ARRIVING, cluster: {}, contents: { shop_data: 'data' } });
+    const installed: PendingMove = { ...move, phase: 'installed' };
+    expect(() => planDespite(move, facts)).toThrow('has not finished');
+    expect(() => planDespite(installed, { ...facts, earlierOverride: GUARD_LINE })).toThrow(
+      'has not finished',
+    );
+    expect(planDespite(installed, facts).risks).toEqual([]);
+    expect(planDespite(move, factsOf({ db: mount('data') })).risks).toEqual([
+      expect.stringContaining('given up'),
+    ]);
+  });
+});
