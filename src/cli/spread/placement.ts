@@ -81,7 +81,7 @@ export function place(
   if (!allHosts.includes(thisHost))
     throw usageError(
       `This host, ${thisHost}, is not among the arguments.`,
-      `Run the command on ${shortList(allHosts)}.`,
+      `Run the command on ${shortList(allHosts)}. To take this host out of the project, run "tsflannel spread --leave".`,
     );
   const listed = assignments.flatMap(({ services }) => services ?? []);
   requireServices(project, listed);
