@@ -13,6 +13,7 @@ import { type FileList, projectOfOverride } from './env-file.ts';
 import type { Facts } from './facts.ts';
 import { type ProjectFiles, readStoredPlacement } from './files.ts';
 import { recordOfOverride } from './history.ts';
+import { Images } from './images.ts';
 import { formerHosts } from './moves.ts';
 import { buildersOf } from './override.ts';
 import { type Assignment, localServices, type Placement, place, requireServices } from './placement.ts';
@@ -56,6 +57,7 @@ export async function survey(spread: Spread, files: ProjectFiles): Promise<Facts
   const recorded = record?.services.flatMap(({ data }) => data) ?? [];
   const sources = await readSources(docker, sourcesOf(placement, local, recorded));
   const storage: Storage = { sources, imageVolumes: new Map() };
+  const images = new Images(docker);
   const earlier = record ?? recordOfOverride({ placement, storage }, override);
   const facts: Facts = {
     placement,
@@ -63,7 +65,7 @@ export async function survey(spread: Spread, files: ProjectFiles): Promise<Facts
     words,
     withoutAddress,
     storage,
-    remoteImageData: await readRemoteImageData(docker, placement, storage, record),
+    remoteImageData: await readRemoteImageData(images, placement, storage, record),
     leftovers,
     containers: local,
     earlier,
@@ -76,7 +78,10 @@ export async function survey(spread: Spread, files: ProjectFiles): Promise<Facts
     claims: await readClaims(spread, placement, local),
     ...(await readFileUse(files, placement.name, allLocal, record)),
   };
-  return { ...facts, storage: { sources, imageVolumes: await readImageVolumes(spread, files, facts) } };
+  return {
+    ...facts,
+    storage: { sources, imageVolumes: await readImageVolumes(spread, images, files, facts) },
+  };
 }
 
 async function readCluster({
@@ -109,7 +114,7 @@ function leftoversOf(
 
 /** Fetches no image, because those of other hosts' services may be large, private or for another platform. */
 async function readRemoteImageData(
-  docker: Docker,
+  images: Images,
   placement: Placement,
   storage: Storage,
   record: PlacementRecord | null,
@@ -117,7 +122,7 @@ async function readRemoteImageData(
   const keys: string[] = [];
   for (const service of placement.services) {
     if (service.isLocal || dataText({ placement, storage }, service) !== undefined) continue;
-    const volumes = await docker.imageVolumes(imageOf(placement, service));
+    const volumes = await images.volumes(imageOf(placement, service));
     if (volumes === null) {
       // No container uses the image here, so a prune removes it.
       if (record?.remoteImageData?.includes(service.key)) keys.push(service.key);
@@ -187,16 +192,16 @@ async function readPlacement(spread: Spread, files: FileList): Promise<Placement
  */
 async function readImageVolumes(
   { docker, isDryRun }: Spread,
+  images: Images,
   files: FileList,
   facts: Facts,
 ): Promise<Storage['imageVolumes']> {
   const { placement, containers } = facts;
   const hasVolumes = containers.some(({ mounts }) => mounts.some(({ type }) => type === 'volume'));
-  const byImage = new Map<string, readonly string[]>();
   const byService = new Map<string, readonly string[]>();
   for (const service of localServices(placement)) {
     const image = imageOf(placement, service);
-    let volumes = byImage.get(image) ?? (await docker.imageVolumes(image));
+    let volumes = await images.volumes(image);
     const isElsewhere =
       service.hosts.length > 1 ||
       strayContainers(facts, service).length > 0 ||
@@ -205,11 +210,9 @@ async function readImageVolumes(
     if (volumes === null && !isDryRun && (isElsewhere || mayReplaceVolume)) {
       const fetch = service.build === undefined ? ['pull', '--ignore-pull-failures'] : ['build'];
       await docker.compose([...fetch, '--', service.key], withoutOverride(files));
-      volumes = await docker.imageVolumes(image);
+      volumes = await images.reread(image);
     }
-    if (volumes === null) continue;
-    byImage.set(image, volumes);
-    byService.set(service.key, volumes);
+    if (volumes !== null) byService.set(service.key, volumes);
   }
   return byService;
 }
