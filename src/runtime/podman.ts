@@ -27,7 +27,10 @@ const DEFAULT_NETWORK = 'podman';
 const BRIDGE_NAME = 'com.docker.network.bridge.name';
 const MTU = 'com.docker.network.driver.mtu';
 const INTERNAL_LABEL = 'io.tsflannel.internal';
-/** Netavark accepts any sender into a network, as Docker does in this mode. Named networks have rules that ignore it. */
+/**
+ * Docker's options for a network that accepts any sender, as every network of netavark does. The rules of named networks
+ * ignore them.
+ */
 const UNPROTECTED: Readonly<Record<string, string>> = Object.fromEntries(
   FAMILIES.map((family) => [`com.docker.network.bridge.gateway_mode_ipv${family}`, 'nat-unprotected']),
 );

@@ -40,31 +40,34 @@ export interface NetworkDescription {
 export interface Runtime extends RuntimeTerms {
   /** The oldest version that is tested. */
   readonly oldest: readonly [major: number, minor: number];
-  /** The ranges from which it takes the subnets of new networks, unless it reports others. */
+  /** The ranges from which the runtime takes the subnets of new networks, unless it reports others. */
   readonly addressPools: readonly Cidr[];
   /**
-   * Whether its API is a service that starts on demand and has no bearing on containers. Then it is harmless to connect
-   * again, whereas a connection would restart a Docker that the administrator has stopped.
+   * Whether the runtime's API is a service that starts on demand and has no bearing on containers. Then it is harmless
+   * to connect again, whereas a connection would restart a Docker that the administrator has stopped.
    */
   readonly startsOnDemand: boolean;
   /** The systemd unit that starts before its containers do. */
   readonly bootUnit: `${string}.${'service' | 'socket'}`;
-  /** Its names for events, where they are not Docker's. */
+  /** The runtime's names for events, where they are not Docker's. */
   readonly eventNames: readonly string[];
   /** Whether an event tells the removal of a network by a prune from a deliberate one. */
   readonly announcesPrune: boolean;
-  /** Whether an event tells of a container's stop signal. Otherwise its list shows the state `stopping`. */
+  /** Whether an event tells of a container's stop signal. Otherwise the list of containers shows the state `stopping`. */
   readonly announcesStop: boolean;
-  /** A directory that changes with its networks, if not every change has an event. */
+  /** A directory that changes with the runtime's networks; null if every change has an event. */
   readonly networksDirectory: string | null;
-  /** The name of its default network, which has no DNS server. */
+  /** The name of the default network, which has no DNS server. */
   readonly defaultNetwork: string;
-  /** Whether its DNS server listens on each network's gateway address, rather than inside each container. */
+  /** Whether the runtime's DNS server listens on each network's gateway address, rather than inside each container. */
   readonly hasDnsOnBridges: boolean;
-  /** The bridges of tsflannel's networks, if it creates a bridge only while a container runs on it. Needs no connection. */
+  /**
+   * The bridges of tsflannel's networks, if the runtime creates a bridge only while a container runs on it. Needs no
+   * connection.
+   */
   transientBridges(): Promise<readonly string[]>;
   /** Creates a network. Throws EngineError. */
   createNetwork(client: EngineClient, request: NetworkRequest): Promise<void>;
-  /** Corrects its description of a network to what Docker would say of the same network. */
+  /** Corrects the runtime's description of a network to what Docker would say of the same network. */
   describeNetwork<T extends NetworkDescription>(network: T): T;
 }

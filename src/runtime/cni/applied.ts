@@ -46,8 +46,8 @@ export class AppliedCni {
   }
 
   /**
-   * Null if the agent is not to keep a configuration. A starting agent rebuilds a record that was lost with the data directory.
-   * Later, removing the record turns the configuration off.
+   * The settings of the CNI configuration that the agent is to keep; null if there is none. A starting agent rebuilds a record
+   * that was lost with the data directory. Later, removing the record turns the configuration off.
    */
   async readSettings(): Promise<CniSettings | null> {
     let record = await this.record.read();
@@ -60,7 +60,7 @@ export class AppliedCni {
     return record && this.settingsOf(await this.#saveNetwork(record));
   }
 
-  /** Keeps the runtime from starting pods until an agent runs again. */
+  /** Takes the subnets out of the configuration, so that the runtime starts no pod until an agent runs again. */
   async withdraw(): Promise<void> {
     const record = await this.#find();
     if (record !== null) await withdrawKeptFile(this.#root, this.settingsOf(record));
@@ -90,7 +90,7 @@ ReadWritePaths=-${directory}
     return true;
   }
 
-  /** Removes the configuration, the drop-in and the record. Resolves with the paths that users know. */
+  /** Removes the configuration, the drop-in and the record. Resolves with the removed paths, except the record's. */
   async remove(): Promise<readonly string[]> {
     const record = await this.#find();
     const removed = record === null ? [] : [...(await removeKeptFile(this.#root, this.settingsOf(record)))];
@@ -107,7 +107,10 @@ ReadWritePaths=-${directory}
     return readFile(this.#dropIn, 'utf8').catch(() => '');
   }
 
-  /** Version 0.7.0 ordered only Nomad. The order matters at a boot, so systemd needs no reload. */
+  /**
+   * Rewrites an outdated drop-in: that of 0.7.0 ordered only Nomad. The order matters only at boot, so systemd needs no
+   * reload.
+   */
   async #renewDropIn({ directory }: CniRecord): Promise<void> {
     if (!(await this.#readDropIn()).startsWith(this.#dropInHead)) return;
     // A full disk must not hold up the configuration, and the next start tries again.

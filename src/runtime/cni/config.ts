@@ -23,10 +23,10 @@ import { CNI_BRIDGE, NETWORK_NAME } from '../names.ts';
 export const CNI_DIRECTORY = '/etc/cni/net.d';
 export const CNI_FILE = '10-tsflannel.conflist';
 export const CNI_BYTES_MAX: number = 64 << 10;
-/** The newest version that the plugins of Ubuntu 22.04 know. Current plugins still accept it. */
+/** The CNI version of the file: the newest that the plugins of Ubuntu 22.04 know. Current plugins still accept it. */
 const CNI_VERSION = '0.4.0';
 const PLUGINS_MAX = 32;
-/** With one of these options `portmap` has chosen its backend, and would start no pod with another. */
+/** The options that tie `portmap` to a firewall backend. With one of them, it would start no pod on another backend. */
 const BACKEND_OPTIONS = ['backend', 'conditionsV4', 'conditionsV6', 'externalSetMarkChain'];
 
 const networkName = text(/^[A-Za-z0-9][\w.-]{0,254}$/);
@@ -47,7 +47,7 @@ const bridgePlugin = looseObject({
 });
 
 export const cniNetwork = openObject({
-  /** `host-local` files the addresses in use under this name, and Nomad's jobs refer to it. */
+  /** The network's name. `host-local` stores the addresses in use under it, and Nomad's jobs refer to it. */
   name: networkName,
   /** The options of the plugin `bridge`. */
   options: bridgePlugin,
@@ -81,7 +81,7 @@ export interface CniLease {
 export interface ParsedCniConfig {
   /** The type of the first plugin. */
   readonly type: string;
-  /** Null unless that plugin is `bridge` or `flannel`. */
+  /** The network that the file defines; null unless the first plugin is `bridge` or `flannel`. */
   readonly network: CniNetwork | null;
   readonly mark?: CniMark;
 }
@@ -121,13 +121,16 @@ export function cniConfig(
   return { cniVersion: CNI_VERSION, name: network.name, plugins: [bridge, ...chained] };
 }
 
-/** Plugins before version 1.6 ignore the option. */
+/** Makes `portmap` use nftables, unless its options choose a backend. Plugins before version 1.6 ignore the option. */
 function withNftables(plugin: CniNetwork['chained'][number]): object {
   const isUndecided = plugin.type === 'portmap' && !BACKEND_OPTIONS.some((option) => option in plugin);
   return isUndecided ? { ...plugin, backend: 'nftables' } : plugin;
 }
 
-/** Keeps a pod in the cluster if a VPN or a second interface takes its default route. The plugin's CHECK needs the gateway. */
+/**
+ * A pod's routes to the cluster's networks, which keep it connected if a VPN or a second interface takes its default route.
+ * They name the gateway, because the plugin's CHECK needs it.
+ */
 function routesFrom(subnet: Cidr, networks: readonly Cidr[]): readonly object[] {
   const around = networks.filter((network) => network !== subnet && cidrCovers(network, subnet));
   return around.map((dst) => ({ dst, gw: ipAdd(cidrBase(subnet), 1) }));

@@ -10,7 +10,10 @@ const KEPT_IPAM_KEYS = ['type', 'subnet', 'ranges', 'dataDir', 'routes'];
 /** The kernel's minimum for a veth device. */
 const MTU_MIN = 68;
 
-/** `namesInUse` are the networks that have given out addresses of the subnets. Their files may be gone already. */
+/**
+ * The CNI network that pods in `subnets` already use; null if there is none. `namesInUse` are the networks that have
+ * given out addresses of the subnets. Their files may be gone already.
+ */
 export function existingNetwork(
   files: readonly CniFile[],
   subnets: readonly Cidr[],
@@ -33,8 +36,8 @@ export function withChainedPlugins(network: CniNetwork, file: CniFile): CniNetwo
 }
 
 /**
- * Follows edits of flannel's configuration. `file` says which plugins came from there, so the plugins that other installers have
- * added to that file stay, and those that they have removed do not return.
+ * Applies later edits of flannel's configuration, `replaced`, to `network`. The mark in `file` says which plugins came from
+ * flannel, so plugins that other installers have added to `file` stay, and plugins that they have removed do not return.
  */
 export function withEditsOf(replaced: CniFile | undefined, network: CniNetwork, file: CniFile): CniNetwork {
   const template = replaced?.network;

@@ -49,7 +49,7 @@ export function readCniFile(root: string, path: string): CniFile {
   }
 }
 
-/** Null if the file is missing, too long, or not a regular file. */
+/** The content of a configuration file; null if it is missing, too long, or not a regular file. */
 export function readCniBytes(path: string): Buffer | null {
   return unlessUnreadable(() => {
     const found = statSync(path);

@@ -22,7 +22,7 @@ export interface CniSettings {
   readonly path: string;
   /** Identifies the agent that keeps the file. */
   readonly runDir: string;
-  /** Left out to continue the network that the file's folder has for this host's subnet. */
+  /** The network to configure. If left out, the network that the file's folder has for this host's subnet is continued. */
   readonly network?: CniNetwork;
   /** flannel's configuration, whose options, plugins and lower MTU the file follows. */
   readonly replaced?: CniFile;
@@ -34,7 +34,10 @@ export interface CniSettings {
 
 const NO_LEASE: CniLease = { subnets: [], mtu: 0, ipMasq: false };
 
-/** Resolves with false if the file was right. Another installer's formatting is no reason to write, or the two would take turns. */
+/**
+ * Writes the agent's CNI configuration, and resolves with false if the file was up to date. Another installer's formatting is no
+ * reason to write, or the two would rewrite the file in turns.
+ */
 export async function writeKeptFile(
   root: string,
   settings: CniSettings,
@@ -64,14 +67,14 @@ export function isKeptFileInPlace(root: string, { path, runDir }: CniSettings): 
   return mark?.runDir === runDir && network !== null && subnetsOfCni(network).length > 0;
 }
 
-/** Whether the file is the agent's, even if it is withdrawn. */
+/** Whether the file is the agent's, even if `withdrawKeptFile` has taken its subnets out. */
 export async function hasKeptFile(root: string, settings: CniSettings): Promise<boolean> {
   return (
     readCniFile(root, settings.path).mark?.runDir === settings.runDir || (await isFormerLink(root, settings))
   );
 }
 
-/** Takes the subnets out, so that no pod starts. Without the file, the runtime would go on to another configuration. */
+/** Takes the subnets out of the file, so that no pod starts. The file stays, or the runtime would use another configuration. */
 export async function withdrawKeptFile(root: string, settings: CniSettings): Promise<void> {
   if (!(await hasKeptFile(root, settings))) return;
   await rm(readyFile(root, settings), { force: true });
@@ -80,7 +83,10 @@ export async function withdrawKeptFile(root: string, settings: CniSettings): Pro
   if (network !== undefined) await writeKeptFile(root, settings, NO_LEASE, network);
 }
 
-/** Resolves with the path if the file was removed. Leaves a file that somebody has put in its place. */
+/**
+ * Removes the agent's CNI configuration, and resolves with its path if it did. Leaves a file that somebody has put in
+ * its place.
+ */
 export async function removeKeptFile(root: string, settings: CniSettings): Promise<readonly string[]> {
   if (!(await hasKeptFile(root, settings))) return [];
   await rm(join(root, settings.path));

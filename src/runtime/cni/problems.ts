@@ -6,7 +6,7 @@ import { cidrCovers } from '../../lib/net/cidr.ts';
 import { CNI_DIRECTORY, type CniLease, type CniNetwork, subnetsOfCni } from './config.ts';
 import { type CniFile, NOMAD_DIRECTORY } from './host-files.ts';
 
-/** A runtime's own defaults use these too, so they show no other network. */
+/** The plugin types that are no sign of another network provider, because a runtime's own defaults use them too. */
 const ORDINARY_PLUGINS = ['bridge', 'loopback', 'unknown'];
 
 /** The configuration that the runtime would use in place of the one at `path`. */
@@ -20,7 +20,7 @@ export function foreignPlugin({ type, network }: CniFile): string | null {
   return ORDINARY_PLUGINS.includes(plugin) ? null : plugin;
 }
 
-/** Multus has to come first, and calls the next configuration. */
+/** Whether a configuration is that of Multus, which has to come first and calls the next configuration. */
 export function isMultus({ type }: CniFile): boolean {
   return type.startsWith('multus');
 }
@@ -47,7 +47,10 @@ export function outdatedProblems({ path, network }: CniFile, lease: CniLease): r
   return [problem('cni-config-outdated', { path, faults, directory })];
 }
 
-/** A part of the subnet, a smaller MTU and a second masquerade do no harm, and may be intended. */
+/**
+ * How a configuration differs from the lease, as clauses for users. A part of the subnet, a smaller MTU and a second
+ * masquerade are not listed: they do no harm, and may be intended.
+ */
 function faultsOf(network: CniNetwork, { subnets, mtu, ipMasq }: CniLease): readonly string[] {
   const { options } = network;
   const ranges = subnetsOfCni(network);

@@ -4,14 +4,14 @@ import type { EngineNetwork } from '../engine/engine.ts';
 import { optionalField, plainObject, section, word } from '../engine/engine-fields.ts';
 
 interface Setting {
-  /** As the user knows it. Of a variable or label, whose value may be a secret, this has only the name. */
+  /** The setting as the user wrote it. A variable or label has only its name here, because its value may be a secret. */
   readonly shown: string;
   readonly value: string;
 }
 
 type Network = Pick<EngineNetwork, 'name' | 'options'>;
 
-/** The address on which a network's containers publish the ports that name none. */
+/** The network option with the default address for published ports. */
 const DEFAULT_BINDING = 'com.docker.network.bridge.host_binding_ipv4';
 
 /** The settings in /containers/ID/json that name one of the addresses, such as `--dns 172.17.0.1`. Throws DecodeError. */
@@ -80,7 +80,7 @@ function keyedSettings(fields: Fields, key: string, option: string): readonly Se
   return entries.map(([name, value]) => ({ shown: `${option} ${name}`, value }));
 }
 
-/** Matches 172.17.0.1 in a URL, but not in 172.17.0.10. */
+/** A pattern for a whole address within a text: 172.17.0.1 matches in a URL, but not in 172.17.0.10. */
 function addressPattern(address: string): RegExp {
   return address.includes(':')
     ? new RegExp(`(?<![\\da-f])${address}(?![\\da-f:])`, 'i')

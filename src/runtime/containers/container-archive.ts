@@ -8,7 +8,7 @@ const TAR_TYPE_AT = 156;
 const EXTENDED = 'x';
 const REGULAR = '0';
 
-/** Null for no regular file. Throws EngineError, also if the archive has more than `bytesMax`. */
+/** The content of a file in a container; null if it is no regular file. Throws EngineError, also beyond `bytesMax`. */
 export async function readArchivedFile(
   client: Pick<EngineClient, 'download'>,
   file: { readonly container: string; readonly path: string },

@@ -23,17 +23,17 @@ interface Request {
 
 /** A container counts as stuck once its inspection has taken this long. */
 const STUCK_MS = 5_000;
-/** A start can hang before its first event, so each round inspects this many stopped containers again, in turn. */
+/** How many stopped containers each round inspects again, in turn, because a start can hang before its first event. */
 const RECHECKS_MAX = 4;
 
 export class ContainerInspector {
   /** The names of the stuck containers, as of the last round. */
   stuck: readonly string[] = [];
-  /** Whether the last round has ended without a container that is not stuck. Another round has to follow. */
+  /** Whether the last round lacks the result for a container that is not yet stuck, so that another round has to follow. */
   isBehind = false;
   readonly #client: Pick<EngineClient, 'get'>;
   readonly #onLateResponse: () => void;
-  /** The oldest first. */
+  /** The finished inspections by container id, the oldest first. */
   readonly #inspections = new Map<string, Inspection>();
   readonly #requests = new Map<string, Request>();
   #keepsLabels = false;
@@ -66,7 +66,10 @@ export class ContainerInspector {
     for (const id of [...this.#inspections.keys(), ...this.#requests.keys()]) this.forget(id);
   }
 
-  /** Runs one round. Returns the results by id, without the late ones. Throws EngineError if the engine has ended. */
+  /**
+   * Runs one round of inspections. Returns the results by container id, without those that are late. Throws EngineError
+   * if the engine has ended.
+   */
   async inspect(containers: readonly ListedContainer[]): Promise<ReadonlyMap<string, InspectionResult>> {
     const byId = new Map(containers.map((each) => [each.id, each]));
     this.#forgetChanged(byId);
@@ -102,7 +105,10 @@ export class ContainerInspector {
     }
   }
 
-  /** A new agent knows nothing of a running container that is late, and would cut it off. So it waits until that is stuck. */
+  /**
+   * Inspects all containers, and waits until each has responded or is stuck. A new agent needs that: it knows nothing of a
+   * running container whose inspection is late, and would cut it off.
+   */
   async #askAll(containers: readonly ListedContainer[]): Promise<void> {
     const responses: Promise<void>[] = [];
     for (const listed of containers) {
@@ -113,7 +119,10 @@ export class ContainerInspector {
     await settlesWithin(Promise.all(responses), STUCK_MS);
   }
 
-  /** Many containers may hang for one reason, and the others must not wait for each. The next round goes on. */
+  /**
+   * Inspects containers in turn until one is late, and leaves the rest to the next round. Many containers may hang for
+   * one reason, and the others must not wait for each.
+   */
   async #askUntilLate(containers: readonly ListedContainer[]): Promise<void> {
     for (const listed of containers) {
       if (!(await this.#comesInTime(this.#request(listed)))) return;
@@ -146,7 +155,7 @@ export class ContainerInspector {
     this.isBehind = stuck.length < awaited.length;
   }
 
-  /** A failure is not remembered, so that the next round tries again. */
+  /** Returns all results by container id, and forgets the failures, so that the next round tries again. */
   #takeResults(): ReadonlyMap<string, InspectionResult> {
     const results = new Map<string, InspectionResult>();
     for (const [id, { result }] of this.#inspections) results.set(id, result);

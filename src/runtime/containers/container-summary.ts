@@ -21,13 +21,13 @@ export interface ContainerSummary {
   readonly startedAt?: string;
   readonly startError?: string;
   readonly ending?: Pick<Container, 'endedAt' | 'restarts' | 'outOfMemory'>;
-  /** In the order of the host's ports. */
+  /** The published ports, ordered by the host's port. */
   readonly ports: readonly PublishedPort[];
-  /** Set if one of them is published on another address than loopback. */
+  /** Set if a port is published on an address other than loopback. */
   readonly isExposed?: true;
-  /** Set if that address is of IPv6. */
+  /** Set if a port is published on an IPv6 address other than loopback. */
   readonly isExposedInIpv6?: true;
-  /** All of them in IPv4, as ranges; left out if there are none. */
+  /** All ports that are published in IPv4, as ranges; left out if there are none. */
   readonly bindings?: readonly PortBinding[];
 }
 
@@ -86,7 +86,7 @@ function healthOf(text: string | undefined): ContainerSummary['health'] {
   return CONTAINER_HEALTHS.find((health) => health === text) ?? null;
 }
 
-/** Nothing for a port that is exposed but not published. */
+/** Parses an entry of `Ports`. Returns nothing for a port that is exposed but not published. */
 function parsePort(value: unknown): readonly PublishedPort[] {
   const fields = new Fields(value);
   const port = optionalField(fields, 'PrivatePort', integer(0, 65_535));

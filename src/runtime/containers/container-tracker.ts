@@ -26,7 +26,7 @@ const END_OF_RUN: readonly string[] = ['die', 'start', 'destroy', 'remove'];
 
 export class ContainerTracker {
   readonly #inspector: ContainerInspector;
-  /** In the order of Docker's list. */
+  /** The containers by id, in the order of Docker's list. */
   #byId = new Map<string, EngineContainer>();
   /** The values of `#byId`; null after a change, until they are needed. */
   #list: readonly EngineContainer[] | null = null;
@@ -36,12 +36,12 @@ export class ContainerTracker {
   #isReadingChanges = false;
   #hasRead = false;
 
-  /** `onLateResponse` is called when a read would show a container that the last one has not waited for. */
+  /** `onLateResponse` is called when an inspection returns that the last read did not wait for. */
   constructor(client: EngineClient, onLateResponse: () => void = () => undefined) {
     this.#inspector = new ContainerInspector(client, onLateResponse);
   }
 
-  /** The list and each container keep their identity until they change. */
+  /** All containers. The list and each container keep their identity until they change. */
   get containers(): readonly EngineContainer[] {
     this.#list ??= [...this.#byId.values()];
     return this.#list;
@@ -57,7 +57,10 @@ export class ContainerTracker {
     return this.#inspector.stuck;
   }
 
-  /** Takes constant time, because a prune sends thousands of events. */
+  /**
+   * Applies an event, and marks its container for the next read. Takes constant time, because a prune sends thousands
+   * of events.
+   */
   noteEvent(event: EngineEvent | undefined): void {
     // An event that cannot be read may concern any container.
     if (event === undefined) this.#inspector.forgetAll();
@@ -78,7 +81,10 @@ export class ContainerTracker {
     this.#list = null;
   }
 
-  /** Notes only what no read would show, which is all that matters of an event before the first read. */
+  /**
+   * Records the signals that a container gets. No read shows them, so they are all that matters of an event before the
+   * first read.
+   */
   noteSignals({ action, actor, signal }: EngineEvent): void {
     if (END_OF_RUN.includes(action)) this.#signals.delete(actor);
     if (action === 'kill' && signal > 0 && this.#signals.size < CHANGES_MAX) {
@@ -87,7 +93,7 @@ export class ContainerTracker {
     }
   }
 
-  /** To be called before the list is requested: it will reflect the events up to now. */
+  /** Starts a read. Call it before requesting the list of containers, which will then reflect all events up to now. */
   beginRead(keepsLabels = false): void {
     this.#inspector.keepsLabels = keepsLabels;
     for (const id of this.#changes.keys()) this.#inspector.forget(id);
@@ -153,7 +159,7 @@ export class ContainerTracker {
     return known !== undefined && isDeepStrictEqual(known, result) ? known : result;
   }
 
-  /** Stands in for a container whose inspection is late. Docker's list is not up to date for it either. */
+  /** The last known state of a container whose inspection is late. Docker's list is not up to date for it either. */
   #lastKnown(listed: ListedContainer): EngineContainer {
     const known = this.#byId.get(listed.id);
     if (known === undefined) {
@@ -168,8 +174,9 @@ export class ContainerTracker {
 }
 
 /**
- * A container is stopping from its stop signal until it ends: no event tells the timeout of `docker stop -t`.
- * Other signals, such as the SIGHUP that reloads nginx, do not count.
+ * Sets `isStopping` by the signals that a container has received. A container is stopping from its stop signal until it
+ * ends: no event tells the timeout of `docker stop -t`. Other signals, such as the SIGHUP that reloads nginx, do not
+ * count.
  */
 function withSignals(container: EngineContainer, signals: ReadonlySet<number> | undefined): EngineContainer {
   if (container.state === 'stopped') {

@@ -40,7 +40,7 @@ export interface EngineEndpoint {
   /** The endpoint with the highest priority has the default route. Left out if it is 0, as it always is before Docker 28. */
   readonly gatewayPriority?: number;
   readonly addresses: readonly Ip[];
-  /** Left out while the container is stopped. */
+  /** The endpoint's MAC address; left out while the container is stopped. */
   readonly mac?: Mac;
   /** The names from `--network-alias` and from Compose. The list of containers lacks them. */
   readonly aliases: readonly string[];
@@ -49,7 +49,7 @@ export interface EngineEndpoint {
 }
 
 export interface EngineContainer extends ListedContainer {
-  /** Null for a container that was not inspected. */
+  /** The details from `inspect`; null for a container that was not inspected. */
   readonly details: ContainerDetails | null;
 }
 
@@ -61,11 +61,11 @@ export interface ContainerDetails {
   readonly pid: number;
   /** Distinct ports such as `53/udp`, in ascending order. */
   readonly exposedPorts: readonly string[];
-  /** The local named volumes that it can write to, and such directories of its Compose project, as `./data`. */
+  /** The container's writable data: local named volumes, and directories of its Compose project, written as `./data`. */
   readonly volumes: readonly string[];
   /** The first value of `--volumes-from`; left out without one. */
   readonly volumesFrom?: string;
-  /** Set if Podman shows it with the endpoints of its network's owner, as for each member of a pod. */
+  /** Set if Podman lists the container with the endpoints of its `networkOwner`, as it does for each member of a pod. */
   readonly isInPod?: true;
   /** All labels, for `--share-labels` and left out without it; null if they are too large to keep. They may hold secrets. */
   readonly labels?: Readonly<Record<string, string>> | null;
@@ -86,7 +86,7 @@ const SIGRTMIN = 34;
 const SIGRTMAX = 64;
 const LABELS_CHARACTERS_MAX = 256 << 10;
 const LABEL_PREFIXES_MAX = 64;
-/** Matches no first component of more than 80 characters, which is too long to be shared. */
+/** Matches the first component of a label key, unless it has more than 80 characters, which is too long to be shared. */
 const LABEL_PREFIX: RegExp = /^[^.]{1,80}(?=\.|$)/;
 
 /** Parses an entry of /containers/json. Throws DecodeError. */
@@ -182,12 +182,12 @@ export function signalNumber(signal: string): number {
   return Number(signal) || (Object.entries(constants.signals).find(([known]) => known === name)?.[1] ?? 0);
 }
 
-/** Podman 4 gives a number. */
+/** Parses `StopSignal`, which Podman 4 gives as a number. */
 function stopSignal(value: unknown): string {
   return typeof value === 'number' ? String(value) : word(value);
 }
 
-/** Only Podman 4 and 5 have the state `stopping`. */
+/** Parses a container's state. Only Podman 4 and 5 have the state `stopping`. */
 function parseState(value: unknown): Pick<ListedContainer, 'state' | 'isStopping'> {
   const state = word(value);
   if (state === 'stopping') return { state: 'running', isStopping: true };

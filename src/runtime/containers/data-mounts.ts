@@ -19,7 +19,7 @@ export interface MountFacts {
   readonly driver?: string | undefined;
   readonly options?: Readonly<Record<string, string>> | undefined;
   readonly projectDirectory?: string | undefined;
-  /** Only `spread` looks at it. The agent could hang on a network file system. */
+  /** What the source holds. Only `spread` reads that, because the agent could hang on a network file system. */
   readonly content?: Content | undefined;
 }
 
@@ -131,7 +131,7 @@ function parseWritableMount(value: unknown): MountFacts | null {
   return { type: 'volume', source: Name, target, driver: Driver };
 }
 
-/** Docker does not tell a mount's file type. */
+/** Whether a path's name suggests a file rather than a directory. Docker does not report a mount's file type. */
 function isNamedLikeFile(path: string): boolean {
   return FILE_NAME.test(basename(path)) || FILE_EXTENSIONS.has(extname(path).slice(1));
 }

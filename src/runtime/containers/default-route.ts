@@ -64,7 +64,10 @@ export function orderedEndpoints(
   );
 }
 
-/** Swarm's overlay networks have no gateway; Docker adds one only for a container that has no other. */
+/**
+ * Whether a network offers a default route. Swarm's overlay networks do not; Docker adds a gateway only for a container
+ * that has no other.
+ */
 export function hasGateway({ internal, driver }: EngineNetwork): boolean {
   return !internal && driver !== 'overlay';
 }

@@ -23,7 +23,7 @@ export interface Attachment {
   readonly isBridgeDeleted: boolean;
 }
 
-/** The attachments that are worth a query to the kernel. On most hosts the list of interfaces rules out all of them. */
+/** The attachments that may be broken, and so are worth a query to the kernel. On most hosts `links` rules out all of them. */
 export function suspectAttachments(
   containers: readonly EngineContainer[],
   networks: readonly Pick<EngineNetwork, 'id' | 'name' | 'device'>[],

@@ -2,7 +2,7 @@
 
 import { PORT_MAX } from '../../config/limits.ts';
 
-/** A container keeps its lowest ports up to this number. */
+/** The most exposed ports that are kept for a container. The lowest ones stay. */
 export const EXPOSED_PORTS_MAX = 4_096;
 const PROTOCOLS = ['tcp', 'udp', 'sctp'] as const;
 
@@ -33,7 +33,7 @@ function parseRange(text: string): PortRange | null {
   return last > PORT_MAX ? null : { first, last, protocol: match[3] || 'tcp' };
 }
 
-/** Visits each number once, however many ranges overlap. */
+/** The lowest port numbers in the ranges, up to the limit. Visits each number once, however many ranges overlap. */
 function lowestNumbers(ranges: readonly PortRange[]): readonly number[] {
   const numbers: number[] = [];
   let next = 1;

@@ -9,7 +9,10 @@ export interface MisplacedAddress {
   readonly instead: Ip | null;
 }
 
-/** `used` are the addresses of the network's containers here. Docker assigns from the start of a slice, so its end is offered. */
+/**
+ * The addresses in `used` that lie outside `slice`, each with a free replacement. `used` are the addresses of the network's
+ * containers on this host. Docker assigns from the start of a slice, so replacements come from its end.
+ */
 export function misplacedAddresses(slice: Cidr, used: readonly Ip[]): readonly MisplacedAddress[] {
   const outside = used.filter((ip) => ipFamily(ip) === 4 && !cidrContains(slice, ip)).sort(compareIp);
   const gateway = ipAdd(cidrBase(slice), 1);

@@ -22,15 +22,15 @@ export function isTask(labels: EngineContainer['labels']): boolean {
 }
 
 /**
- * Docker labels the jobs that it runs. Compose runs a job itself if another depends on it, and labels that one like a
- * service, but without its own version.
+ * Whether a container is a job. Docker labels the jobs that it runs. Compose runs a job itself if another depends on
+ * it, and labels it like a service, but without the label for Compose's version.
  */
 function isJob(labels: EngineContainer['labels']): boolean {
   const isFromCompose = COMPOSE_ONE_OFF in labels && `${COMPOSE_PROJECT}.working_dir` in labels;
   return JOB_ID in labels || (isFromCompose && !(COMPOSE_VERSION in labels));
 }
 
-/** Gives the init containers of earlier versions the label of later ones. */
+/** Adds the hook label to init containers of Compose before 5.5.1, which lack it. */
 export function markInitContainers(containers: readonly EngineContainer[]): readonly EngineContainer[] {
   const byId = new Map(containers.map((each) => [each.id, each]));
   return containers.map((container) => {

@@ -10,7 +10,7 @@ export function resolveNetworkOwners(containers: readonly ListedContainer[]): re
   const byId = new Map(containers.map((each) => [each.id, each]));
   const byName = new Map(containers.map((each) => [each.name, each]));
 
-  /** In Docker's order: the id, the name, then the start of exactly one id. */
+  /** The container that a reference names. Like Docker, tries the id, the name, then the start of exactly one id. */
   function find(reference: string): ListedContainer | undefined {
     const exact = byId.get(reference) ?? byName.get(reference.replace(/^\//, ''));
     if (exact !== undefined || reference.length >= FULL_ID_LENGTH) return exact;

@@ -16,13 +16,13 @@ export interface ResolverSettings {
 }
 
 const RESOLV_CONF = '/etc/resolv.conf';
-/** With systemd-resolved, /etc/resolv.conf has only a loopback address, and this file the real resolvers. */
+/** The file with the real resolvers under systemd-resolved, where /etc/resolv.conf has only a loopback address. */
 const RESOLVED_CONF = '/run/systemd/resolve/resolv.conf';
 const RESOLVED_STUB = '127.0.0.53';
 const FILE_BYTES_MAX: number = 64 << 10;
 const RESOLVERS_MAX = 16;
 const SEARCH_DOMAINS_MAX = 16;
-/** A domain that leaves room for one more label. */
+/** Matches a search domain that leaves room for one more label. */
 const SEARCH_DOMAIN: RegExp = /^(?=.{1,189}$)([a-z0-9_-]{1,63}\.)*[a-z0-9_-]{1,63}$/;
 
 export function readResolverSettings(root: string): ResolverSettings {

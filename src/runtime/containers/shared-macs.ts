@@ -18,7 +18,7 @@ export function findSharedMacs(
   containers: readonly ListedContainer[],
   networks: readonly EngineNetwork[],
 ): readonly SharedMac[] {
-  // With ipvlan, all containers have the MAC of the host's interface.
+  // Only bridges count, because with ipvlan all containers have the MAC of the host's interface.
   const bridges = networks.filter(({ driver }) => driver === 'bridge');
   const namesById = new Map(bridges.map(({ id, name }) => [id, name]));
   const running = containers.filter(({ state }) => state !== 'stopped');

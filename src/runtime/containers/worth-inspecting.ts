@@ -4,9 +4,9 @@ import type { EngineNetwork } from '../engine/engine.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from '../names.ts';
 import { COMPOSE_PROJECT, type ListedContainer } from './containers.ts';
 
-/** Hosts that run jobs keep thousands of ended containers. */
+/** The most stopped containers to inspect for a failed start. Hosts that run jobs keep thousands of ended containers. */
 const FAILED_STARTS_MAX = 64;
-/** Docker gives a failed start one of these exit codes. Older versions keep that of a previous run which failed. */
+/** The exit codes that Docker gives a failed start. Older versions keep the code of a previous run that failed. */
 const START_FAILURE_CODES: readonly number[] = [126, 127, 128];
 
 /**
@@ -40,7 +40,7 @@ export function worthInspecting(
   return wanted;
 }
 
-/** The likeliest first, and otherwise in the order of Docker's list, which begins with the newest. */
+/** The stopped containers whose start may have failed: the likeliest first, then the newest, as in Docker's list. */
 function possiblyFailedStarts(containers: readonly ListedContainer[]): readonly ListedContainer[] {
   // A container that has never run has no exit code.
   const isLikely = ({ summary }: ListedContainer): boolean =>
@@ -51,7 +51,7 @@ function possiblyFailedStarts(containers: readonly ListedContainer[]): readonly 
     .slice(0, FAILED_STARTS_MAX);
 }
 
-/** An endpoint refers to its network by id or by name. */
+/** The ids and names of networks, because an endpoint may refer to its network by either. */
 function keysOf(networks: readonly EngineNetwork[]): ReadonlySet<string> {
   return new Set(networks.flatMap(({ id, name }) => [id, name]));
 }

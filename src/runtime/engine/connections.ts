@@ -19,7 +19,7 @@ export const PATIENCE_MS = 500;
 /** The most requests that wait on connections of their own. Beyond that, a late request holds up the others. */
 const LATE_CALLS_MAX = 1_024;
 
-/** Sends requests in turn over one connection. A request that is late keeps it, and the others get a new one. */
+/** Sends requests in turn over one connection. A late request keeps that connection, and later requests get a new one. */
 export class SharedConnection implements Calls {
   /** Resolves when the connection for the next request has closed. */
   readonly ended: Promise<void>;

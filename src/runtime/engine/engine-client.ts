@@ -48,7 +48,10 @@ export class EngineClient implements Disposable {
    * only the connection for events counts.
    */
   readonly ended: Promise<void>;
-  /** May resolve later than `ended`: a stopping engine sends events while its containers end. */
+  /**
+   * Resolves when the event stream has closed, which may be later than `ended`: a stopping engine sends events while
+   * its containers end.
+   */
   readonly eventsEnded: Promise<unknown>;
   readonly socketPath: string;
   readonly #signal: AbortSignal;
@@ -210,12 +213,12 @@ export class EngineClient implements Disposable {
     first.destroy();
   }
 
-  /** Podman's own API has versions of its own, so its paths begin with one. */
+  /** Prefixes a path with the API version. Paths of Podman's own API already begin with a version, and stay as they are. */
   #versioned(path: string): string {
     return /^\/v\d/.test(path) ? path : `/v${this.apiVersion}${path}`;
   }
 
-  /** Gives up on a change that hangs, so that the caller can go on with others. It may still take effect. */
+  /** Sends a request that changes something. Gives up if it hangs, so that the caller can go on; it may still take effect. */
   async #change(method: string, path: string, body?: unknown): Promise<void> {
     const response = this.#call(method, this.#versioned(path), body);
     if (!(await settlesWithin(response, CHANGE_TIMEOUT_MS)))

@@ -18,7 +18,7 @@ export interface EngineEvent {
   readonly atMs?: number;
 }
 
-/** Undefined if the event cannot be read. */
+/** Parses the JSON text of an event; undefined if it cannot be read. */
 export function parseEvent(json: string): EngineEvent | undefined {
   try {
     const fields = new Fields(JSON.parse(json));

@@ -3,11 +3,11 @@
 import { printable } from '../../lib/text/printable.ts';
 import { Fields, fieldsOf, type Parser, string, text } from '../../lib/text/strict-json.ts';
 
-/** Longer names are shortened. No valid DNS name is that long. */
+/** The length to which names are shortened. No valid DNS name is that long. */
 const NAME_LENGTH_MAX = 255;
-/** Options and labels with other keys, or with longer values, are of no use here and are not kept. */
+/** Matches the keys of the options and labels that are kept. Others, and those with overlong values, are of no use here. */
 const KEPT_KEY: RegExp = /^(com\.docker|io\.tsflannel)\..{1,255}$/;
-/** A container also keeps the labels that may be misspellings of tsflannel's. */
+/** Matches label keys that may be misspellings of tsflannel's. A container keeps these labels too. */
 const SIMILAR_KEY: RegExp = /^.{0,12}(tsf|flan|annel).{1,255}$/i;
 const KEPT_VALUE_LENGTH_MAX = 4_096;
 

@@ -29,7 +29,7 @@ interface EngineSessionOptions {
   readonly supervise: (read: Promise<void>, signal: AbortSignal) => Promise<void>;
   readonly onConnect: (info: EngineInfo) => void;
   readonly onEvent: (event: EngineEvent) => void;
-  /** The state and the containers keep their identity until they change. */
+  /** Receives each new state. The state and the containers keep their identity until they change. */
   readonly onUpdate: (state: EngineState, containers: readonly EngineContainer[], isCurrent: boolean) => void;
 }
 
@@ -89,7 +89,7 @@ export class EngineSession implements AsyncDisposable {
   #isReadUrgent = false;
   #networksModifiedMs: number | undefined;
   #plannedUpdate: NodeJS.Immediate | undefined;
-  /** `stopping` once the engine has closed its API, and only sends events. */
+  /** The session's phase. It is `stopping` once the engine has closed its API, and only sends events. */
   #phase: 'subscribing' | 'running' | 'stopping' | 'closed' = 'subscribing';
 
   constructor(options: EngineSessionOptions) {
@@ -98,17 +98,20 @@ export class EngineSession implements AsyncDisposable {
     this.#reader = repeat(READ_ANYWAY_MS, (signal) => this.#readWhenDue(signal));
   }
 
-  /** Null unless the engine takes requests. */
+  /** The client for requests; null unless the engine takes them. */
   get client(): EngineClient | null {
     return this.#phase === 'running' ? this.#options.client : null;
   }
 
-  /** A stopping engine starts no container, so none can be missing then. */
+  /**
+   * Whether the known containers reflect every event. Always true while the engine stops, because it starts no
+   * container then.
+   */
   get isCurrent(): boolean {
     return this.#phase === 'stopping' || this.#tracker.isCurrent;
   }
 
-  /** Resolves when the engine has nothing more to report. Throws EngineError. */
+  /** Follows the engine, and resolves when it has nothing more to report. Throws EngineError. */
   async run(): Promise<void> {
     const { client, runtime } = this.#options;
     const filter = { ...EVENTS, event: [...EVENTS.event, ...runtime.eventNames] };
@@ -232,7 +235,10 @@ export class EngineSession implements AsyncDisposable {
     this.#networksModifiedMs = modifiedMs;
   }
 
-  /** Sends no request unless a container may be in use by a service address, a proxy or a forwarded port. */
+  /**
+   * Polls for stopping containers, for a runtime that has no event for them. Sends no request unless a container may be
+   * in use by a service address, a proxy or a forwarded port.
+   */
   async #checkStops(): Promise<void> {
     const { client, keepsLabels, inspectsPublishers } = this.#options;
     const sharesLabels = keepsLabels();
@@ -253,7 +259,7 @@ export class EngineSession implements AsyncDisposable {
   }
 }
 
-/** A task that expects no error, so that one ends the process. */
+/** Creates a worker that runs a task at an interval. The task expects no error, so any error ends the process. */
 export function repeat(intervalMs: number, run: (signal: AbortSignal) => Promise<void>): Worker {
   return new Worker({ run, intervalMs, onError: rethrow });
 }

@@ -36,10 +36,10 @@ export interface EngineStart {
 /** The socket of the engine that the unit docker.service starts. */
 export const DEFAULT_SOCKET = '/run/docker.sock';
 const PODMAN_SOCKET = '/run/podman/podman.sock';
-/** The files that show a runtime to be installed while it has no socket. */
+/** The programs that show that a runtime is installed, even while it has no socket. */
 const DOCKER_PROGRAMS = [...DOCKERD_PROGRAMS, '/snap/bin/docker'];
 const PODMAN_PROGRAM = '/usr/bin/podman';
-/** systemd links this to the id of the unit's current run, from its start until it has stopped. */
+/** The link from which systemd points to the id of docker.service's current run, from its start until it has stopped. */
 const INVOCATION_LINK = '/run/systemd/units/invocation:docker.service';
 const PID_BYTES_MAX = 16;
 const SYSTEMCTL_TIMEOUT_MS = 5_000;
@@ -166,7 +166,10 @@ export async function accepts({ socket, process }: EngineStart): Promise<'yes' |
   return /=activating$/m.test(service) ? 'not yet' : 'no';
 }
 
-/** Connects, and so may start a service. The file of a stopped socket unit stays, so it proves nothing. */
+/**
+ * Whether a socket accepts a connection, which may start a service. The file of a stopped socket unit stays, so it
+ * proves nothing.
+ */
 function isListening(path: string): Promise<boolean> {
   const socket = connect({ path });
   return once(socket, 'connect')

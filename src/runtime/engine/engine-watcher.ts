@@ -24,7 +24,7 @@ import {
 } from './engine-socket.ts';
 
 interface EngineWatcherOptions {
-  /** Called again while the agent runs, because a runtime may be installed later. */
+  /** Finds the engine's socket. Called again while the agent runs, because a runtime may be installed later. */
   readonly socket: () => EngineSocket;
   readonly log: Log;
   /** Called after each start and end of an engine, when its networks or containers have changed, and when `isCurrent` becomes true. */
@@ -73,7 +73,7 @@ export class EngineWatcher implements AsyncDisposable {
   #failure: string | null = null;
   #isCurrent = false;
   #session: EngineSession | null = null;
-  /** The calls of `refresh` that are waiting. */
+  /** The number of `refresh` calls that are waiting. */
   #refreshes = 0;
 
   constructor(options: EngineWatcherOptions) {
@@ -100,7 +100,10 @@ export class EngineWatcher implements AsyncDisposable {
     return this.#containers;
   }
 
-  /** False while a container may run that `containers` lacks: an engine is starting, or an event is not followed yet. Stuck ones do not count. */
+  /**
+   * Whether `containers` has every running container. False while an engine starts, or an event has not been followed by a read yet. Stuck
+   * containers do not count.
+   */
   get isCurrent(): boolean {
     return this.#isCurrent;
   }
@@ -141,7 +144,7 @@ export class EngineWatcher implements AsyncDisposable {
   /** Looks for a newly started engine, and follows it until it ends. */
   async #poll(signal: AbortSignal): Promise<void> {
     const socket = this.#options.socket();
-    // What is found must be newer than the mark.
+    // The mark is read first, because the start that is found must be newer than the mark.
     const mark = this.#mark;
     const found = await lastStart(socket);
     if (mark !== null && found !== null) mark.hasStartedSince ||= isAnotherStart(found, mark.lastStart);

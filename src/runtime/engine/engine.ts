@@ -18,7 +18,7 @@ import type { JsonItem } from './json-items.ts';
 
 /** The properties of an engine that stay the same until it reloads its configuration. */
 export interface EngineInfo {
-  /** Left out for Docker. */
+  /** The runtime's name; left out for Docker. */
   readonly runtime?: RuntimeName;
   /** The engine's version, such as `20.10.24+dfsg1`: for display, and for behaviour that no probe can detect. */
   readonly version: string;
@@ -64,7 +64,7 @@ export interface EngineNetwork {
   readonly ipv6: boolean;
   /** Set for a network without a route to external networks. */
   readonly internal?: true;
-  /** Options and labels hold only the keys of Docker and of tsflannel. */
+  /** The network's options. Like `labels`, they hold only the keys of Docker and of tsflannel. */
   readonly options: Readonly<Record<string, string>>;
   readonly labels: Readonly<Record<string, string>>;
   /** The sorted names of the network's running containers; also of stopped ones if read with `which` = 'all'. */
@@ -190,7 +190,10 @@ function nameIn({ text }: JsonItem): string {
   return word(name ?? id ?? '(unnamed)');
 }
 
-/** Unlike /sys/class/net, this directory always shows the network namespace of the process that reads it. */
+/**
+ * Whether a device is missing here. Unlike /sys/class/net, this directory always shows the reading process's network
+ * namespace.
+ */
 function isMissing(device: string | null): boolean {
   return device !== null && !existsSync(`/proc/sys/net/ipv4/conf/${device}`);
 }

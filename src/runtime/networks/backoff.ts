@@ -22,7 +22,7 @@ export class Backoff {
     return nowMs >= this.#notBeforeMs;
   }
 
-  /** Whether there is nothing left to remember. */
+  /** Whether no repair was needed for so long that the earlier ones can be forgotten. */
   isCalm(nowMs: number): boolean {
     return nowMs > this.#notBeforeMs + CALM_MS;
   }

@@ -30,12 +30,12 @@ export interface BridgeSettings {
   readonly open: readonly Family[];
 }
 
-/** All options of a new network. Versions of Docker ignore those that they do not know. */
+/** All options of a new network. Docker ignores options that its version does not know. */
 export function bridgeOptions(settings: BridgeSettings): Readonly<Record<string, string>> {
   return { ...Object.fromEntries(DEFAULTS.map(([key, value]) => [key, value])), ...ownOptions(settings) };
 }
 
-/** Whether a network works with these settings. One from an earlier release lacks the options that repeat a default. */
+/** Whether a network works with these settings. A network of an earlier release may lack the options that repeat a default. */
 export function hasSettings(network: Pick<EngineNetwork, 'options'>, settings: BridgeSettings): boolean {
   const isSet = ([key, value]: [string, string]): boolean => network.options[key] === value;
   return Object.entries(ownOptions(settings)).every(isSet) && harmfulOptions(network).length === 0;

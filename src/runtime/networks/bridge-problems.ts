@@ -41,7 +41,7 @@ function activeRanges(interfaces: Interfaces, leases: readonly Cidr[]): readonly
   return bridgeRanges(interfaces, leases).filter(({ bridge }) => !isDown(interfaces, bridge));
 }
 
-/** Bridges that have separate parts of the subnet are no conflict. */
+/** Reports bridges whose ranges in this host's subnet overlap. Bridges that have separate parts of the subnet are no conflict. */
 function sharedSubnet({ interfaces }: HostBridges, leases: readonly Cidr[]): readonly Problem[] {
   const all = activeRanges(interfaces, leases);
   const conflicting = all.filter((one) =>
@@ -52,8 +52,9 @@ function sharedSubnet({ interfaces }: HostBridges, leases: readonly Cidr[]): rea
 }
 
 /**
- * A reboot releases a former subnet, and the first pod then recreates the bridge from the outdated configuration. Such a
- * bridge is known only by its name, which another cluster, such as k3s, may use too.
+ * Reports CNI bridges that still have a former subnet of this host. A reboot releases a former subnet, and the first pod
+ * then recreates the bridge from the outdated configuration. Such a bridge is known only by its name, which another
+ * cluster, such as k3s, may use too.
  */
 function formerSubnets(
   host: HostBridges,

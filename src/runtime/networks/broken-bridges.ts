@@ -19,7 +19,7 @@ import { type ContainerNetwork, isOnLease } from './problems.ts';
 interface ExpectedBridge {
   readonly name: string;
   readonly subnets: readonly Cidr[];
-  /** A subnet without one of these has its first address as the gateway. */
+  /** The gateway addresses. A subnet that contains none of them has its first address as the gateway. */
   readonly gateways: readonly Ip[];
   readonly hasContainers: boolean;
 }
@@ -28,7 +28,10 @@ export interface BrokenBridge extends Pick<ExpectedBridge, 'subnets' | 'hasConta
   readonly fault: BridgeFault;
 }
 
-/** `usesCni` is true if a CNI configuration of tsflannel's is on this host. */
+/**
+ * Finds the cluster's bridges that are down or lack a gateway address. `usesCni` is true if a CNI configuration of
+ * tsflannel's is on this host.
+ */
 export function findBrokenBridges(
   interfaces: Interfaces,
   engineNetworks: readonly EngineNetwork[],
@@ -81,7 +84,7 @@ function bareCniBridge(interfaces: Interfaces, leases: readonly Cidr[]): Expecte
   return { name: CNI_BRIDGE, subnets: leases, gateways: [], hasContainers: true };
 }
 
-/** Null also for a bridge that does not exist: Podman creates it for the first container. */
+/** The fault of a bridge; null if it works, or does not exist yet: Podman creates it for the first container. */
 function examine(interfaces: Interfaces, expected: ExpectedBridge): BrokenBridge | null {
   const { name, subnets, gateways, hasContainers } = expected;
   if (!interfaces.links.some((link) => link.name === name && link.kind === 'bridge')) return null;

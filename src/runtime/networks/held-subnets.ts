@@ -27,7 +27,10 @@ export function formerSubnetsFile(dataDir: string): StateFile<readonly Cidr[]> {
   return new StateFile(join(dataDir, FORMER_SUBNETS_FILE), { schema, bytesMax: 1_024 });
 }
 
-/** The kernel and the CNI files count too, because the data directory may have been lost or purged. */
+/**
+ * The subnets that tsflannel has given this host, by the data directory, the kernel and the CNI files. The last two
+ * count because the data directory may have been lost or purged.
+ */
 export async function readHeldSubnets(
   root: string,
   dataDir: string,

@@ -44,7 +44,10 @@ export function labelsOf({
   };
 }
 
-/** With Docker's nftables backend, no rule of another table can override its drop of packets from other hosts. */
+/**
+ * Whether Docker must accept any sender into a network. With its nftables backend, no rule of another table can
+ * override its drop of packets from other hosts.
+ */
 export function mustBeOpen({ internal }: NamedNetwork, backend: EngineInfo['firewallBackend']): boolean {
   return backend === 'nftables' && !internal;
 }
@@ -58,8 +61,8 @@ export function networkDriver(client: EngineClient, engine: EngineInfo): Network
 }
 
 /**
- * The subnet is the whole range, so that a container on several networks replies to other hosts through the right one.
- * Docker assigns addresses from this host's slice only.
+ * Docker's request to create a named network. The subnet is the whole range, so that a container on several networks
+ * replies to other hosts through the right one. Docker assigns addresses from this host's slice only.
  */
 function dockerRequest(spec: BridgeNetwork, { firewallBackend }: EngineInfo): NetworkRequest {
   const { network, slice, mtu } = spec;

@@ -117,7 +117,7 @@ function planNetwork(
       containersOn(existing, docker).filter(({ running }) => running),
     );
   }
-  // The engine's own problem gives the reason.
+  // `engineProblems` reports the reason.
   if (placementProblem(docker, network.name) !== null) return { state: 'failed', problems: [] };
   const { name, range } = network;
   const foreign = docker.networks.filter((one) => !managed.includes(one));
@@ -131,7 +131,7 @@ function planNetwork(
   }
   if (settings === 'pending') return { state: 'pending', problems: [] };
   if (settings === 'impossible') {
-    // The firewall no longer isolates it.
+    // An unused network is removed, because the firewall no longer isolates it.
     const isUnused = existing !== undefined && containersOn(existing, docker).length === 0;
     return { state: 'failed', ...(isUnused && { step: { action: 'remove', existing } }), problems: [] };
   }

@@ -37,9 +37,9 @@ export interface ContainerNetwork {
   readonly isLeaseTaken?: boolean;
   /** False with `--iptables-forward-rules=false`, where Docker's own rules decide. */
   readonly forwardRules?: boolean;
-  /** Left out where no agent tells. */
+  /** Advice on Compose projects; left out if no agent supplies it. */
   readonly projects?: ProjectAdvice | undefined;
-  /** How docker0 would get this host's subnet. Left out where no agent tells. */
+  /** How docker0 would get this host's subnet; left out if no agent supplies it. */
   readonly docker0Move?: Docker0Move;
 }
 
@@ -120,7 +120,7 @@ function optionProblems(network: EngineNetwork): readonly Problem[] {
   return options.length === 0 ? [] : [problem('docker-network-options', { network: network.name, options })];
 }
 
-/** The agent accepts the packets of the shared network before Docker's rule for `icc=false` sees them. */
+/** Reports that `icc=false` has no effect on docker0: the agent's rules accept the packets before Docker's rule sees them. */
 function iccProblems(
   { networks }: EngineState,
   { leases, forwardRules }: ContainerNetwork,
@@ -171,7 +171,7 @@ function outsideProblems(engine: EngineState, wanted: ContainerNetwork): readonl
   ];
 }
 
-/** `shared` is the network that has the lease. */
+/** The warning for containers on a docker0 outside this host's subnet. `shared` is the network that has the subnet. */
 function docker0Problem(
   docker0: EngineNetwork,
   { leases, draining = [], projects, docker0Move }: ContainerNetwork,
@@ -206,7 +206,10 @@ function formerSubnetProblems(
   return [problem('containers-outside-lease', { ...namesIn(networks), subnets, reason })];
 }
 
-/** One warning for each project that another host needs. Without any, one for a host that does not use the cluster. */
+/**
+ * Warns of containers on networks that only this host reaches: once for each project that another host needs. If there
+ * is no such project, warns once if no container of this host uses the cluster.
+ */
 function localNetworkProblems(
   networks: readonly EngineNetwork[],
   { leases: subnets, projects }: ContainerNetwork,
@@ -232,7 +235,7 @@ function localNetworkProblems(
   return [problem('containers-outside-lease', { ...all, subnets, reason })];
 }
 
-/** The networks that have some of the chosen containers, with only those. */
+/** The networks that have a chosen container, each reduced to its chosen containers. */
 function narrowed(
   networks: readonly EngineNetwork[],
   isChosen: (container: string) => boolean,

@@ -37,7 +37,10 @@ export function shadowedRanges(interfaces: Interfaces, leases: Leases): readonly
   ];
 }
 
-/** A named network's bridge has the prefix of the whole range, so its address tells which slice its containers are in. */
+/**
+ * The slices that this host's bridges still use, although they are no longer this host's. A named network's bridge has
+ * the prefix of the whole range, so its address tells which slice its containers are in.
+ */
 function formerSlices({ addresses }: Interfaces, { networks, own }: Leases): readonly Cidr[] {
   const slot = networks?.slots.find(({ nodeId }) => nodeId === own?.nodeId)?.slot;
   return (networks?.list ?? []).flatMap((network) => {

@@ -7,7 +7,7 @@ import { EngineClient } from '../engine/engine-client.ts';
 import { type EngineSocket, isEngineRunning } from '../engine/engine-socket.ts';
 import { BIP_RANGES } from './free-bip.ts';
 
-/** Wider routes are default routes, or a VPN's halves of one. */
+/** The shortest prefix of a route that counts. Wider routes are default routes, or a VPN's halves of one. */
 const ROUTE_LENGTH_MIN = 8;
 
 export async function readUsedRanges(

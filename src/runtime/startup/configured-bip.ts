@@ -18,13 +18,13 @@ const VARIABLE = /\$+\{?(\w+)\}?/g;
 const OPTION = /--bip[= ]+["']?([\d./]+)/;
 const KEY = /"bip"\s*:\s*"([\d./]+)"/;
 
-/** Null if no `--bip` is set, or the files cannot be read. */
+/** The `--bip` from Docker's unit, or else from daemon.json; null if none is set, or the files cannot be read. */
 export async function readConfiguredBip(unit: DockerUnit): Promise<ConfiguredBip | null> {
   const ofUnit = await bipOfUnit(unit).catch(() => null);
   return ofUnit ?? (await readDaemonJsonBip(unit));
 }
 
-/** Null if daemon.json sets no `bip`, or cannot be read. */
+/** The `bip` of daemon.json; null if it sets none, or cannot be read. */
 export async function readDaemonJsonBip(unit: DockerUnit): Promise<ConfiguredBip | null> {
   const daemonJson = await unit.readDaemonJson().catch(() => undefined);
   return bipIn(daemonJson ?? '', KEY, unit.daemonJsonPath);

@@ -2,7 +2,7 @@
 import { HostFiles } from '../../linux/foreign-files.ts';
 import { findProcess } from '../../linux/proc/processes.ts';
 
-/** None if this process cannot see a dockerd. */
+/** The words of dockerd's command line; none if this process cannot see a dockerd. */
 export async function readDaemonArguments(files: HostFiles = new HostFiles()): Promise<readonly string[]> {
   const pid = await findProcess(/^dockerd\n$/, files);
   const line = pid === null ? null : await files.text(`proc/${pid}/cmdline`);

@@ -11,7 +11,10 @@ import type { DaemonSettings } from './setting-values.ts';
 
 const VERSION_TIMEOUT_MS = 5_000;
 
-/** `command` is an ExecStart of Docker's unit, and `added` are the options that the drop-in appends to it. */
+/**
+ * Reads dockerd's arguments and its daemon.json. `command` is an ExecStart of Docker's unit, and `added` are the
+ * options that the drop-in appends to it.
+ */
 export async function readDaemonSettings(
   unit: DockerUnit,
   command: string,
@@ -43,7 +46,10 @@ export function parseKeys(text: string): DaemonSettings['keys'] {
   }
 }
 
-/** Runs only dockerd itself, because a wrapper script may do anything. */
+/**
+ * Docker's major version from `dockerd --version`; null if unknown. Runs only dockerd itself, because a wrapper script
+ * may do anything.
+ */
 async function readMajorVersion({ root, sources }: DockerUnit, program: string): Promise<number | null> {
   const file = await findProgram(root, basename(program) === 'dockerd' ? program : 'dockerd');
   if (file === null) return null;

@@ -80,7 +80,7 @@ export class DockerUnit {
     return isAsWritten(text, execStart(await this.texts()) ?? '');
   }
 
-  /** Removes that drop-in. True if it was removed. */
+  /** Removes tsflannel's drop-in for `subnetFile`, unless it was edited. True if it was removed. */
   async removeDropIn(subnetFile: string): Promise<boolean> {
     if (!(await this.hasRemovableDropIn(subnetFile))) return false;
     await rm(this.dropInPath);

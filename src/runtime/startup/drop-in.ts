@@ -46,7 +46,10 @@ export function serviceSetting(texts: UnitTexts, name: string): readonly string[
   return values.slice(values.lastIndexOf('') + 1);
 }
 
-/** The setting that a later drop-in empties, so that the options do not get through their file; undefined if none. */
+/**
+ * The setting that the text of a later drop-in empties, so that the options file no longer reaches dockerd; undefined
+ * if none.
+ */
 export function discardedSetting(text: string): 'ExecStartPre' | 'EnvironmentFile' | undefined {
   const emptied = serviceLines(text).map((line) => /^(\w+)\s*=$/.exec(line)?.[1]);
   if (emptied.includes('ExecStartPre')) return 'ExecStartPre';
@@ -107,7 +110,7 @@ export function hasHeading(text: string): boolean {
   return text.startsWith('# Starts Docker') && commandIn(text) !== undefined;
 }
 
-/** False for the drop-ins of 0.8.0 and earlier. */
+/** Whether a drop-in has the step that refreshes it at Docker's start. Those of 0.8.0 and earlier do not. */
 export function refreshesItself(text: string): boolean {
   return text.includes(refreshStep(commandDirIn(text)));
 }
@@ -145,17 +148,18 @@ const HEAD = `# Starts Docker with docker0 on the subnet of this host (docs/guid
 const CHECKSUM = /^# ([0-9a-f]{64})\n([\s\S]*)$/m;
 
 /**
- * This line must be the same before and after a refresh: systemd finds its place in the start by the running command. The
- * "+" lifts any sandbox of Docker's unit, and that unit may have a PATH of its own.
+ * The line that refreshes the drop-in while Docker starts. It must be the same before and after a refresh: systemd finds
+ * its place in the start by the running command. The "+" lifts any sandbox of Docker's unit, and that unit may have a
+ * PATH of its own.
  */
 function refreshStep(commandDir: string | undefined): string {
   return `ExecStartPre=-+/bin/sh -c '${pathSetting(commandDir)} exec timeout -k 5 20 tsflannel docker-opts --refresh'`;
 }
 
 /**
- * A step of its own, because the refreshing step cannot change, and a program that hangs cannot report that. `timeout` exits
- * with 124, or dies of its own SIGKILL. "<4>" makes the line a warning. The text is in a variable, because
- * "systemctl status" shows the command of each step, also on a healthy host.
+ * The step that logs a timeout of the refresh. It is separate, because the refreshing step cannot change, and a program that
+ * hangs cannot report that. `timeout` exits with 124, or dies of its own SIGKILL. "<4>" makes the line a warning. The text
+ * is in a variable, because "systemctl status" shows the command of each step, also on a healthy host.
  */
 const TIMEOUT_STEP = `Environment="FLANNEL_REFRESH_NOTE=<4>tsflannel: The refresh of the drop-in timed out, so Docker may start with an outdated command. Run tsflannel docker-opts --refresh, and if that updates the drop-in, restart Docker."
 ExecStartPre=-+/bin/sh -c '${pathSetting(undefined)} systemctl show --property=ExecStartPre %n | grep -Eq "refresh .* status=(124|137|9)[ /]" || exit 0; \\

@@ -1,7 +1,7 @@
 /** Recognizes the drop-ins of the first release, which have no checksum and add their options without the shell wrapper. Pure. */
 import { createHash } from 'node:crypto';
 
-/** Their SHA-256 digests, without the path and command that differ between hosts. */
+/** The SHA-256 digests of the first release's drop-ins, without the path and command that differ between hosts. */
 const DIGESTS: ReadonlySet<string> = new Set([
   '19681a6b2e6869927b641c5ed7333489de7d0d660ec4708c5c039a01582d1949',
   'e73ecfd90b8c9ec84b3c70cbdaff03c977eedbdebfa76124edc5f21905b03b1d',
@@ -21,7 +21,7 @@ export function isOfFirstRelease(found: string, command: string): boolean {
   return DIGESTS.has(createHash('sha256').update(common).digest('hex'));
 }
 
-/** Docker's own command in the ExecStart of such a drop-in. Only the shipped file has a shell around it. */
+/** Docker's own command in the ExecStart of a first-release drop-in. Only the shipped file has a shell around it. */
 export function commandOfFirstRelease(line: string): string {
   const [, inShell] = /^\/bin\/sh -c 'exec (.*)'$/.exec(line) ?? [];
   return withoutAdded(inShell?.replaceAll('$$', '$') ?? line);

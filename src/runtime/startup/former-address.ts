@@ -7,7 +7,7 @@ import { type DaemonSettings, type Setting, valuesOf } from './setting-values.ts
 
 const DEFAULT_DOCKER0_ADDRESS = '172.17.0.1';
 
-/** The addresses that docker0 loses, or has lost, when it gets `next`. One that another interface has keeps working. */
+/** The addresses that docker0 loses, or has lost, when it gets `next`. Leaves out any that another interface has too. */
 export function formerAddresses(next: Ip, addresses: Interfaces['addresses']): readonly string[] {
   const ofFamily = addresses.filter(({ ip, scope }) => scope !== 'link' && ipFamily(ip) === ipFamily(next));
   const former = new Set<string>(
@@ -20,7 +20,10 @@ export function formerAddresses(next: Ip, addresses: Interfaces['addresses']): r
   return [...former];
 }
 
-/** `next` is docker0's address with `--bip`, and `addresses` are those that the host has now. */
+/**
+ * The settings of dockerd that name a former address of docker0. `next` is docker0's address with `--bip`, and
+ * `addresses` are those that the host has now.
+ */
 export function formerAddressUses(
   settings: DaemonSettings,
   next: Ip,

@@ -24,7 +24,7 @@ export interface InstalledDropIn extends UnitFile {
   /** Docker's command in the drop-in, and in the other files of the unit. */
   readonly copy: string;
   readonly original: string;
-  /** Null if the copy hides no change. */
+  /** How the original differs from the copy; null if the two are equivalent. */
   readonly change: CommandChange | null;
   /** The later drop-in because of which Docker gets none of this one's options; null if there is none. */
   readonly override: Override | null;
@@ -32,7 +32,7 @@ export interface InstalledDropIn extends UnitFile {
   readonly losesOptionsFile: boolean;
 }
 
-/** Null if Docker has no command, or no drop-in of tsflannel that replaces it. */
+/** Finds tsflannel's drop-in; null if Docker has no command, or no drop-in of tsflannel that replaces it. */
 export async function readInstalledDropIn(unit: DockerUnit): Promise<InstalledDropIn | null> {
   const files = await unit.files();
   const own = files.findLast((file) => unit.isOwn(file) || hasHeading(file.text));
@@ -68,8 +68,9 @@ function optionsFileOverride(later: readonly UnitFile[]): Override | null {
 }
 
 /**
- * The file for configuration management fits several distributions: it has no path for dockerd, and always has Debian's
- * `$DOCKER_OPTS`. If that counted as a change, tsflannel and the management tool would replace the file in turns.
+ * Whether the drop-in's copy of Docker's command has the same effect as the original. The file for configuration
+ * management fits several distributions: it has no path for dockerd, and always has Debian's `$DOCKER_OPTS`. If that
+ * counted as a change, tsflannel and the management tool would replace the file in turns.
  */
 async function isEquivalent(unit: DockerUnit, copy: string, original: string): Promise<boolean> {
   const variables = await unit.variables();

@@ -21,10 +21,13 @@ import { readInstalledDropIn } from './installed-drop-in.ts';
 
 const DIRECTORY = '/etc/NetworkManager';
 const INSTALLED_FILE = '/usr/lib/NetworkManager/conf.d/tsflannel.conf';
-/** A copy from "doctor --fix", or for a read-only /usr. It hides the installed file. */
+/** The copy of INSTALLED_FILE that "doctor --fix" writes, or that serves a read-only /usr. It hides the installed file. */
 const DEVICES_FILE: string = `${DIRECTORY}/conf.d/tsflannel.conf`;
 export const DOCKER0_FILE: string = `${DIRECTORY}/conf.d/tsflannel-docker0.conf`;
-/** Also tells the unedited file, so later releases and deploy/debian/postrm must recognise this text. */
+/**
+ * The text of DOCKER0_FILE. It also identifies an unedited file, so later releases and deploy/debian/postrm must
+ * recognise it.
+ */
 const DOCKER0_TEXT = `# Written by tsflannel while docker0 has the subnet of this host. Empty this file to let NetworkManager manage docker0.
 
 [device-tsflannel-docker0]
@@ -38,7 +41,10 @@ const FORMER_DIGESTS: readonly string[] = [
   'e48ec774a15f82a6cbff729124f74361e89fa2664ef09db81f430072bca61004',
 ];
 
-/** The notes are for the user. NetworkManager is no reason for a command to fail, so they include the failures. */
+/**
+ * The result of an update, with notes for the user. The notes include failures, because NetworkManager is no reason for
+ * a command to fail.
+ */
 export interface Outcome {
   readonly changed: boolean;
   readonly notes: readonly string[];
@@ -53,7 +59,10 @@ export interface Update {
 
 const UNCHANGED: Outcome = { changed: false, notes: [] };
 
-/** Also converts the files of earlier releases. Does nothing without NetworkManager, and overwrites no edited file. */
+/**
+ * Writes the file that `adds` names, converts the files of earlier releases, and reloads NetworkManager after a change.
+ * Does nothing without NetworkManager, and overwrites no edited file.
+ */
 export async function updateNetworkManager(root: string, { adds, reloads }: Update): Promise<Outcome> {
   if (!existsSync(join(root, DIRECTORY))) return UNCHANGED;
 
@@ -77,7 +86,10 @@ export function unmanageDocker0(root: string): Promise<Outcome> {
   return updateNetworkManager(root, { adds: 'docker0' });
 }
 
-/** Includes docker0 if Docker has the drop-in, which an earlier release or configuration management may have installed. */
+/**
+ * Updates NetworkManager's files. Adds the file for docker0 if Docker has the drop-in, which an earlier release or
+ * configuration management may have installed.
+ */
 export async function refreshNetworkManager(
   unit: DockerUnit,
   update: Pick<Update, 'reloads'> = {},

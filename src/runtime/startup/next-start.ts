@@ -9,7 +9,7 @@ import type { DockerUnit } from './docker-unit.ts';
 import { readInstalledDropIn } from './installed-drop-in.ts';
 
 export interface NextStart {
-  /** Null if no file sets one. docker0 then keeps the subnet that it has. */
+  /** The `--bip` that Docker's files set; null if none does. docker0 then keeps the subnet that it has. */
   readonly bip: ConfiguredBip | null;
   /** Whether systemd starts Docker by a unit that takes tsflannel's drop-in. */
   readonly takesDropIn: boolean;
@@ -31,14 +31,14 @@ export async function readNextStart(
 }
 
 interface Docker0Facts {
-  /** Null if the files have not been read. */
+  /** What Docker's files say about its next start; null if they have not been read. */
   readonly next: NextStart | null;
   /** This host's subnets. */
   readonly subnets: readonly Cidr[];
   readonly interfaces: Interfaces;
 }
 
-/** Pure. */
+/** What it takes to give docker0 this host's subnet. Pure. */
 export function docker0Move({ next, subnets, interfaces }: Docker0Facts): Docker0Move {
   const file = next?.bip?.file ?? null;
   const holder = bridgeRanges(interfaces, subnets).find(({ bridge }) => bridge !== DEFAULT_DEVICE);

@@ -17,11 +17,11 @@ interface Bridge {
 }
 
 const LEASE_OPTIONS = ['bip', 'mtu', 'ipv6', 'fixed-cidr-v6'];
-/** Earlier versions move a range that is outside the bridge's subnet into that subnet. */
+/** The first Docker version that checks `fixed-cidr`. Earlier ones move a range that is outside the bridge's subnet into it. */
 const CHECKS_RANGES_FROM = 28;
 const ICC_NEEDS_IP6TABLES_FROM = 27;
 
-/** `addresses` are those that the host has now. */
+/** The settings of dockerd that conflict with docker0's subnet. `addresses` are the host's present addresses. */
 export function settingConflicts(
   settings: DaemonSettings,
   addresses: Interfaces['addresses'],
@@ -81,7 +81,7 @@ function gatewayConflicts(settings: DaemonSettings, key: string, bridge: Bridge)
   return [conflict(setting, 'docker', `is outside docker0's subnet ${bridge.subnet}`)];
 }
 
-/** Docker ignores a range that is larger than the subnet. */
+/** Whether a range lies outside the subnet. A range that is larger than the subnet does not count, because Docker ignores it. */
 function isOutside(range: Cidr | undefined, subnet: Cidr): boolean {
   return range !== undefined && cidrLength(range) >= cidrLength(subnet) && !cidrsOverlap(range, subnet);
 }

@@ -18,7 +18,7 @@ export interface DockerHost {
   readonly environment: Readonly<Record<string, string | undefined>>;
 }
 
-/** Finds none if a file cannot be read, as without root. */
+/** The problems of Docker's settings and of the drop-in. Finds none if a file cannot be read, as without root. */
 export async function readStartProblems(host: DockerHost): Promise<readonly Problem[]> {
   try {
     const dropIn = await readInstalledDropIn(host.unit);
@@ -45,7 +45,7 @@ function outdated({ path, text, isEdited }: InstalledDropIn, change: CommandChan
   return problem('docker-drop-in-outdated', { path, change, kind: isEdited ? 'edited' : age });
 }
 
-/** Also covers a `--bip` that the user has written into the unit. */
+/** Reports the settings that conflict with docker0's subnet, also if the user has written `--bip` into the unit. */
 async function conflictProblems(
   host: DockerHost,
   dropIn: InstalledDropIn | null,
