@@ -1,7 +1,7 @@
 #!/bin/sh
 # Builds all files of a release, with SHA256SUMS, in out/VERSION, and links out/latest to it. The directory appears only
 # when it is complete. Without dpkg-deb it has no Debian packages. With RELEASE_IMAGE, it has Kubernetes manifests
-# and a compose.yaml for that image.
+# and a compose.yaml for that image. Its file .sources tells build-if-needed.sh what it was built from.
 set -eu
 umask 022
 cd "$(dirname "$0")/../.."
@@ -10,6 +10,8 @@ version=$(node -p "require('./package.json').version")
 mkdir -p out
 new=$(mktemp -d "$PWD/out/.new.XXXXXX")
 trap 'rm -rf "$new"' EXIT
+trap 'exit 1' HUP INT TERM
+deploy/release/sources.sh >"$new/.sources"
 
 # finish_tarball TARBALL: makes the changes that would harm a clone. There, "os" would make `npm ci` refuse a
 # contributor's Mac, and the manual's links to source files work.
@@ -25,11 +27,15 @@ finish_tarball() (
   rm -r package packed
 )
 
-npm pack --silent --ignore-scripts=false --pack-destination "$new" >/dev/null
+echo 'Compiling the program.' >&2
+# The compiler prints its errors on standard output.
+output=$(npm pack --silent --ignore-scripts=false --pack-destination "$new") || { printf '%s\n' "$output" >&2; exit 1; }
 tarball=$new/tsflannel-$version.tgz
 finish_tarball "$tarball"
+echo 'Packing the archives for x64 and arm64.' >&2
 for cpu in x64 arm64; do deploy/archive/build.sh "$tarball" "$new" "$cpu" >/dev/null; done
 if command -v dpkg-deb >/dev/null; then
+  echo 'Packing the Debian packages.' >&2
   for architecture in amd64 arm64; do deploy/debian/build.sh "$tarball" "$new" "$architecture" >/dev/null; done
 else
   echo 'Skipping the Debian packages, which need dpkg-deb.' >&2

@@ -346,6 +346,7 @@ test('release.sh builds the archives without dpkg-deb, restricts the npm package
   for (const folder of ['bin', 'deploy/archive']) mkdirSync(join(cwd, folder), { recursive: true });
   for (const script of [
     'release/release.sh',
+    'release/sources.sh',
     'release/manual-links.mjs',
     'install.sh',
     'install-over-ssh.sh',
@@ -371,6 +372,7 @@ test('release.sh builds the archives without dpkg-deb, restricts the npm package
   const { status, stderr } = spawnSync('sh', ['-ec', script], { cwd, encoding: 'utf8' });
   expect([status, stderr]).toEqual([0, expect.stringContaining('Skipping the Debian packages')]);
   expect(readdirSync(join(cwd, 'out/latest')).sort()).toEqual([
+    '.sources',
     'SHA256SUMS',
     'install-over-ssh.sh',
     'install.sh',
@@ -383,6 +385,7 @@ test('release.sh builds the archives without dpkg-deb, restricts the npm package
   const packed = (name: string): string => output(`tar -xzOf out/latest/tsflannel-1.2.3.tgz package/${name}`);
   expect(JSON.parse(packed('package.json'))).toMatchObject({ version: '1.2.3', os: ['linux'] });
   expect(packed('README.md')).toBe('source (`src`)');
+  expect(output('cat out/latest/.sources')).toBe(output('deploy/release/sources.sh'));
 
   output(`RELEASE_IMAGE=example.com/tsflannel:1.2.3 ${release} 2>&1`);
   expect(output('grep image: out/latest/compose.yaml')).toBe('    image: example.com/tsflannel:1.2.3\n');
