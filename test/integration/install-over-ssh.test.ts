@@ -53,11 +53,12 @@ esac`;
 
 /** A command fails with the text of the host's file `fails-COMMAND-WORD`. */
 const TSFLANNEL = `#!/bin/sh
-[ "$1" = status ] || echo "$*" >>calls
+[ "$1" = status ] || [ "$1" = members ] || echo "$*" >>calls
 if [ -e "fails-$1-$2" ]; then cat "fails-$1-$2" >&2; exit 1; fi
 case "$1 $2" in
   'status --json') [ -e responds ] && echo '{"cluster":{"id":"c1"},"raft":{"role":"leader"}}' ;;
   init* | join* | agent*) touch responds ;;
+  'members --json') echo '[{"name":"voter"},{"name":"learner"}]' ;;
   'token list') echo '[{"id":"1111111111"}]' ;;
   'token create') echo 'tsflannel join tsf1.2222222222.digest.secret 10.0.0.1' ;;
 esac`;
@@ -85,8 +86,8 @@ function write(folder: string, files: Files): void {
 }
 
 const addHost = (name: string, files: Files): void =>
-  write(name, { calls: '', 'var/tmp/.keep': '', ...files });
-/** What was run on the host, apart from queries of the status. */
+  write(name, { calls: '', hostname: name, 'var/tmp/.keep': '', ...files });
+/** What was run on the host, apart from queries of the status and the members. */
 const callsOn = (name: string): readonly string[] =>
   readFileSync(join(directory, name, 'calls'), 'utf8').match(/.+/g) ?? [];
 
@@ -107,7 +108,7 @@ beforeEach((context) => {
     systemctl: SYSTEMCTL,
     id: '#!/bin/sh\necho 0',
     true: '#!/bin/sh',
-    uname: '#!/bin/sh\necho Linux x86_64',
+    uname: '#!/bin/sh\nif [ $1 = -n ]; then cat hostname; else echo Linux x86_64; fi',
   });
   const link = `for tool in ${TOOLS}; do command -v $tool; done | xargs ln -s -t tools`;
   execFileSync('sh', ['-ec', link], { cwd: directory });
@@ -271,6 +272,80 @@ describe('a new host', () => {
   });
 });
 
+describe('the name of a new host', () => {
+  const named = (text: string): Files => ({ 'etc/default/tsflannel': text });
+
+  function addHosts(a: Files, b: Files): void {
+    addHost('a', { ...DOCKER, ...a });
+    addHost('b', { ...DOCKER, ...b });
+  }
+
+  test.each<[string, Files, Files, RegExp]>([
+    ['--init a b', {}, { hostname: 'a' }, /same name as a: a.*hostnamectl/s],
+    ['--init a b', {}, { hostname: 'a', ...named('#TSFLANNEL_NAME=b\nTSFLANNEL_NAMES=false') }, /hostnamectl/],
+    ['--init a b', {}, named('TSFLANNEL_NAME=b\nTSFLANNEL_NAME="a"'), /Change TSFLANNEL_NAME/],
+    ['--init a b -- --name b', {}, {}, /same name as a: b/],
+    ['--init a b -- --name=b', {}, {}, /same name as a: b/],
+    ['--init b a', FINISHED, { hostname: 'voter' }, /belongs to a member.*"tsflannel member rm voter" on a/s],
+    ['--join a b', FINISHED, { hostname: 'learner' }, /belongs to a member/],
+  ])('stops %s before any change if it is taken (%j, %j)', async (line, a, b, message) => {
+    addHosts(a, b);
+    expect(await run(line)).toMatchObject(failure(message));
+    expect([...callsOn('a'), ...callsOn('b')]).toEqual([]);
+  });
+
+  test.each<[string, string, Files, Files]>([
+    ['differs by TSFLANNEL_NAME', '--init a b', {}, { hostname: 'a', ...named("TSFLANNEL_NAME='b'") }],
+    ['differs by --name', '--init a b -- --name first', {}, { hostname: 'a' }],
+    ['differs in case', '--init a b', {}, { hostname: 'A' }],
+    ['is only the hostname of a member', '--join a b', FINISHED, { hostname: 'a' }],
+    ['is stored', '--init a b', {}, { hostname: 'a', 'var/lib/tsflannel/agent.json': '{"name":["b"]}' }],
+    ['is hard to read', '--init a b', {}, { hostname: 'a', ...named('TSFLANNEL_NAME=a\\\n2') }],
+    [
+      'may be its own, from an unfinished join',
+      '--join a b',
+      FINISHED,
+      { hostname: 'learner', 'var/lib/tsflannel/identity.json': '' },
+    ],
+  ])('is no obstacle if it %s', async (_, line, a, b) => {
+    addHosts(a, b);
+    expect(await run(line)).toMatchObject(SUCCESS);
+    expect(callsOn('b')).toContainEqual(expect.stringMatching(/^join/));
+  });
+
+  test('is no obstacle if the host is listed under two aliases', async () => {
+    addHost('a', DOCKER);
+    symlinkSync('a', join(directory, 'alias'));
+    expect(await run('--init a alias a')).toMatchObject(SUCCESS);
+    expect(callsOn('a')).toEqual([
+      'install.sh',
+      'init --docker',
+      'token list --json',
+      'token revoke 1111111111',
+    ]);
+  });
+});
+
+test.each([
+  ['a', 'options for init go last, after "--"'],
+  ['b', 'such as TSFLANNEL_NAME=NEW-NAME for --name'],
+])('advice to add an option on host %s is followed by the way to give it', async (name, way) => {
+  for (const host of ['a', 'b']) addHost(host, DOCKER);
+  write(name, { 'fails-init---docker': 'Choose another --port.', 'fails-join--': 'Choose another --port.' });
+  const { stdout, stderr } = await run('--init a b');
+  expect(stdout + stderr).toContain(way);
+});
+
+test.each([
+  ['is revoked', '--encryption wireguard', true],
+  ['is kept', '--credentials file', false],
+  ['is kept', '--encryption wireguard --credentials=file', false],
+])('the token of init %s with %s', async (_, words, isRevoked) => {
+  addHost('a', DOCKER);
+  expect(await run(`--init a -- ${words}`)).toMatchObject(SUCCESS);
+  expect(callsOn('a').includes('token revoke 1111111111')).toBe(isRevoked);
+});
+
 describe('a token that stays valid', () => {
   test.each(['list', 'revoke'])('is reported if "token %s" fails after init', async (verb) => {
     addHost('a', { ...DOCKER, [`fails-token-${verb}`]: 'No quorum.\n' });
@@ -292,6 +367,7 @@ describe('a token that stays valid', () => {
       if (++presses === 1) await addSocket(`tmp/${sockets()}/master`);
     });
     expect(result).toMatchObject(failure(new RegExp(`"tsflannel token revoke ${id}" on a`)));
+    expect(result.stderr).not.toContain('error above');
     expect([presses, sockets(), existsSync(join(directory, 'master-closed'))]).toEqual([2, '', true]);
   });
 });

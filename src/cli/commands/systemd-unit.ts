@@ -197,11 +197,12 @@ async function ownerWarnings(...paths: readonly string[]): Promise<readonly stri
   return warnings;
 }
 
+/** Returns the closing advice. deploy/install-over-ssh.sh removes that for a new host by its first and last words. */
 async function nextStep(): Promise<string> {
   if (!isMember())
     return (
-      'Next, run "tsflannel init --detach" on the first host, and the join command that it prints on the others.\n' +
-      'To leave docker0 alone and avoid restarting Docker, replace --detach with --docker.'
+      'Next, run "tsflannel init --docker" on the first host, and the join command that it prints on the others.\n' +
+      'To use docker0 instead, which needs a restart of Docker, replace --docker with --detach.'
     );
   const pid = await agentPid(DEFAULT_RUN_DIR);
   const start = 'systemctl enable --now tsflannel';

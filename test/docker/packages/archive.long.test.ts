@@ -168,7 +168,7 @@ describe('install.sh', () => {
     await root.shell(`mv /srv/nft /usr/sbin; cp ${BASE}/current/bin/node '${NODE}'`);
     expect(result).toMatchObject({
       code: 0,
-      stdout: expect.stringContaining('tsflannel init --detach'),
+      stdout: expect.stringContaining('tsflannel init --docker'),
       stderr: expect.stringContaining('apt install nftables'),
     });
     const asNobody = await root.shell(`

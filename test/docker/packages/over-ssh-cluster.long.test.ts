@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import type { RunResult } from '../../support/command.ts';
 import { type DebianRoot, PROGRAM } from '../../support/docker/debian-root.ts';
-import { SSH, useSshRelease } from '../../support/docker/ssh-release.ts';
+import { SSH, startDocker, useSshRelease } from '../../support/docker/ssh-release.ts';
 import { becomes, passes, readOnce, until } from '../../support/eventually.ts';
 import type { Host } from '../../support/lab/lab.ts';
 import { useLab } from '../../support/lab/use-lab.ts';
@@ -60,15 +60,10 @@ describe('install-over-ssh.sh --init and --join', () => {
     d = await start('host-d', '10.0.0.14/24');
     await d.put(process.execPath, '/usr/local/bin');
     await d.shell('ip address add 10.0.0.24/24 dev eth0');
-    for (const root of [a, b, c])
-      await root.shell(`
-        echo 'Defaults logfile=${SUDO_LOG}, loglinelen=0' >/etc/sudoers.d/log
-        rm -rf /etc/docker /var/lib/docker /var/lib/containerd
-        systemctl --quiet enable --now docker
-        mkdir -p /srv/image/bin
-        cp /bin/busybox /srv/image/bin
-        for applet in sh ping; do ln -s busybox /srv/image/bin/$applet; done
-        tar -cC /srv/image bin | docker import --change 'CMD ["sh"]' - busybox`);
+    for (const root of [a, b, c]) {
+      await root.shell(`echo 'Defaults logfile=${SUDO_LOG}, loglinelen=0' >/etc/sudoers.d/log`);
+      await startDocker(root);
+    }
     mkdirSync(join(directory, 'bin'));
     const loggingSsh = `#!/bin/sh\necho "$*" >>${SSH_LOG}\nexec ${SSH}/usr/bin/ssh "$@"\n`;
     writeFileSync(join(directory, 'bin/ssh'), loggingSsh, { mode: 0o755 });
@@ -169,7 +164,9 @@ describe('install-over-ssh.sh --init and --join', () => {
     const typist = `until grep -qs 'tsflannel init' screen; do sleep 0.1; done
       printf '\\003'
       until ${IS_DONE}; do sleep 0.1; done`;
-    expect(await onTerminal(typist, '--init', ...ALL)).toMatchObject({ code: 1 });
+    const { code, stdout: screen } = await onTerminal(typist, '--init', ...ALL);
+    expect([code, screen]).toEqual([1, expect.stringContaining('Interrupted.')]);
+    expect(screen).not.toContain('error above');
     await a.shell('flock /var/tmp true');
     expect(await readOnce(tokens(a))).toEqual([]);
     await b.shell('test ! -e /var/lib/tsflannel/cluster.json');

@@ -13,8 +13,8 @@ const LINKS: readonly string[] = [
   ...TABLES.flatMap((name) => [`/usr/sbin/${name}`, `/etc/alternatives/${name}`]),
 ];
 
-/** Writes the image's root file system to a tar file. */
-export async function baseImage(tar: string): Promise<void> {
+/** Writes the image's root file system to a tar file. `further` has more Debian packages for it. */
+export async function baseImage(tar: string, further: readonly string[] = []): Promise<void> {
   const table = await run([
     'dpkg-query',
     '--show',
@@ -36,7 +36,7 @@ export async function baseImage(tar: string): Promise<void> {
     found.add(name);
     for (const each of depends) visit(each);
   };
-  for (const name of WANTED) visit(name);
+  for (const name of [...WANTED, ...further]) visit(name);
   const listed = (await run(['dpkg-query', '--listfiles', ...found])).split('\n');
   const paths = listed.filter(
     (path) => path.startsWith('/') && !/^\/usr\/share\/(doc|man|locale)/.test(path),
