@@ -1,5 +1,6 @@
 /** The comparison of the manual's samples with real output, and the form in which the labs find those samples. */
 import { expect, test } from 'vitest';
+import { blocksIn, isOutput } from '../support/manual/blocks.ts';
 import { codeBlock, readPage, samples } from '../support/manual/manual.ts';
 import { expectSample } from '../support/manual/sample.ts';
 
@@ -39,17 +40,26 @@ test.each([
   'ports.md',
   'services.md',
   'troubleshooting.md',
-])("%s shows output only below a host's prompt, where the labs find it", (page) => {
-  const blocks = readPage(page).match(/^```.*?^```$/gms) ?? [];
-  expect(blocks.filter((block) => !/^```(sh|yaml|nft|console\n[\w-]+[$#] )/.test(block))).toEqual([]);
+])('%s shows output only directly below a command, where the labs find it', (page) => {
+  const stray = blocksIn(readPage(page)).filter(
+    (block, index, all) =>
+      !/^(sh|yaml|nft|console)$/.test(block.language) && !(isOutput(block) && all[index - 1]?.hosts.length),
+  );
+  expect(stray).toEqual([]);
   expect(samples(page)).not.toEqual([]);
 });
 
-test('Getting started shows output only directly below a step, where its lab finds it', () => {
+test('Getting started shows output only directly below a step, where its labs find it', () => {
+  const page = '../getting-started.md';
   const steps = /^```sh host-[^`]+```(\n\n```text\n[^`]+```)?/gm;
-  const otherBlocks = readPage('../getting-started.md')
-    .replaceAll(steps, '')
-    .match(/^```.*?^```$/gms);
-  const installation = codeBlock('../../README.md', 'release-in-container.sh').replace(' you@host-c', '');
-  expect(otherBlocks).toEqual([`\`\`\`sh\n${installation}\`\`\``]);
+  const otherBlocks = blocksIn(readPage(page).replaceAll(steps, '')).map(({ code }) => code);
+  expect(otherBlocks).toEqual([codeBlock('../../README.md', '--init'), codeBlock(page, '==> host-a')]);
 });
+
+test.each(['../../README.md', '../getting-started.md', 'install.md'])(
+  '%s installs with one command before it shows any other way',
+  (page) => {
+    const first = blocksIn(readPage(page)).find(({ code }) => !code.includes('demo.sh'));
+    expect(first?.code).toMatch(/^\.\/deploy\/install-over-ssh\.sh --init( you@host-\w)+\n$/);
+  },
+);

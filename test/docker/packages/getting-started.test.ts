@@ -13,7 +13,14 @@ import { NGINX } from '../../support/docker/shop.ts';
 import { passes } from '../../support/eventually.ts';
 import type { Host } from '../../support/lab/lab.ts';
 import { useLab } from '../../support/lab/use-lab.ts';
-import { allCommands, type Command, codeBlock, commands, samples } from '../../support/manual/manual.ts';
+import {
+  allCommands,
+  type Command,
+  codeBlock,
+  commandLine,
+  commands,
+  samples,
+} from '../../support/manual/manual.ts';
 import { follow, runbook, runbookTitles, type Shell } from '../../support/manual/runbook.ts';
 import { expectSample } from '../../support/manual/sample.ts';
 import { repository } from '../../support/repository.ts';
@@ -37,8 +44,7 @@ const IS_OVERVIEW = /^tsflannel (status|ps|connections)/;
 
 /** The output that a page shows below a step, if any. */
 function shownOutput(page: string, script: string): string | undefined {
-  const typed = script.replace(/tsf1\.\S+/, 'TOKEN');
-  return page.split(`${typed}\`\`\`\n\n\`\`\`text\n`)[1]?.split('```')[0];
+  return page.split(`${script}\`\`\`\n\n\`\`\`text\n`)[1]?.split('```')[0];
 }
 
 describe('docs/getting-started.md', () => {
@@ -99,18 +105,26 @@ describe('docs/getting-started.md', () => {
   const dockerPids = (): Promise<readonly string[]> =>
     Promise.all([a, b].map((root) => root.shell('systemctl show --property MainPID docker')));
 
-  // The page installs over SSH, which runs this script on each host.
+  // The page installs over SSH, which runs this script on each host. over-ssh-logins compares the output of that.
   test('the install script prints what the installation guide shows', async () => {
     for (const { line, shown } of commands('install.md', 'Installed tsflannel'))
       for (const host of ['host-a', 'host-b']) expectSample(await run(host, line), shown.join('\n'));
   });
 
+  /** Types the init and the join that the page shows the SSH script to run. Returns the output of init. */
+  async function createCluster(): Promise<string> {
+    const [init = '', join = ''] = page.match(/(?<=^\$ )tsflannel (init|join) .*/gm) ?? [];
+    const output = await run('host-a', init);
+    await run('host-b', join.replace('TOKEN', /tsf1\.\S+/.exec(output)?.[0] ?? ''));
+    return output;
+  }
+
   test('its commands lead to a running application, with the output shown and without a Docker restart', async () => {
     const before = await dockerPids();
-    let output = '';
+    const output = await createCluster();
     for (const title of runbookTitles(page).filter((each) => each !== CLEAN_UP))
-      output += (await follow(title, shellOf, page)).join('');
-    const [joinLine = ''] = /tsflannel join TOKEN .*/.exec(page) ?? [];
+      await follow(title, shellOf, page);
+    const joinLine = commandLine('add-host.md', 'join TOKEN');
     for (const printed of [output, await a.shell('tsflannel token create')])
       expect(printed.replaceAll(/tsf1\.\S+/g, 'TOKEN')).toContain(`  ${joinLine}\n`);
     expect(await dockerPids()).toEqual(before);
