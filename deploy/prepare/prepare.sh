@@ -191,7 +191,8 @@ need_debian_nginx() { releases=bookworm need_unpacked /var/cache/tsflannel-nginx
 need_benchmark_programs() {
   releases=bookworm need_unpacked /var/cache/tsflannel-nginx-stream libnginx-mod-stream || return
   need_debian_nginx && releases=bookworm need_unpacked /var/cache/tsflannel-bench wrk libluajit-5.1-2 libluajit-5.1-common \
-    redis-server redis-tools libjemalloc2 liblzf1 libatomic1
+    redis-server redis-tools libjemalloc2 liblzf1 libatomic1 &&
+    releases=trixie need_unpacked /var/cache/tsflannel-pgbouncer pgbouncer libevent-2.1-7t64 libcares2
 }
 
 # Unpacked only, because an installed sshd would start at the machine's next boot.

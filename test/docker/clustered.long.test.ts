@@ -1,6 +1,6 @@
 /**
- * Runs the files and commands of docs/guides/clustered.md with Debian's etcd, NATS, PostgreSQL and Redis, and checks what the
- * guide says about them. Hosts a, b and c have Docker 28, 20.10 and 26, and c is behind a router. Only in the long run.
+ * Runs the files and commands of docs/guides/clustered.md with Debian's etcd, NATS, PostgreSQL, PgBouncer and Redis, and checks
+ * what the guide says about them. Hosts a, b and c have Docker 28, 20.10 and 26, and c is behind a router. Only in the long run.
  */
 import { randomUUID } from 'node:crypto';
 import { expect, test } from 'vitest';
@@ -12,6 +12,13 @@ import { useLab } from '../support/lab/use-lab.ts';
 
 /** The hosts of the clients `api-a` and `api-b`, which belong to the Compose service shop/api. */
 const CLIENT_HOSTS = ['a', 'b'];
+
+const PGBOUNCER_INI = `[databases]
+shop = host=primary user=shop password=change-me
+[pgbouncer]
+listen_addr = 127.0.0.1
+auth_type = any
+`;
 
 let guide: ClusteredGuide;
 
@@ -106,6 +113,12 @@ async function postgresReplicatesTo(standby: string): Promise<void> {
   expect(await sql(standby, 'SELECT pg_is_in_recovery()')).toBe('t');
 }
 
+async function poolersWrite(): Promise<void> {
+  const insert = `psql --host 127.0.0.1 --port 6432 shop shop -c "INSERT INTO probes VALUES ('pooled')"`;
+  for (const on of HOSTS)
+    await passes(`PgBouncer on ${on} writes`, () => guide.shell(on, `docker exec pooler ${insert}`));
+}
+
 async function redisServes(): Promise<void> {
   // These keys belong to different shards.
   const writes = "sh -c 'for key in a b c; do timeout 5 redis-cli -c set $key 1; done'";
@@ -189,7 +202,7 @@ test.each([
   await sql('a', 'SELECT pg_reload_conf()');
   await becomes(
     'the admitted clients',
-    () => admittedClients('psql --host primary --list', /no pg_hba.conf entry/),
+    () => admittedClients('psql --host pg-1 --list', /no pg_hba.conf entry/),
     admitted,
   );
 });
@@ -251,16 +264,26 @@ test('members find one that is recreated at a new address, without any entry for
 test('a drain moves no role, and takes members out of tasks.NAME only', async () => {
   const report = await guide.shell('a', 'tsflannel member drain 2>&1');
   expect(report).toMatch(/Still in use.*pg-1\s\([^)]*primary/s);
-  await resolvesTo('primary', 'pg', ['a']);
+  expect(await inMember('pg', 'b', `psql --host primary -Atc 'SELECT pg_is_in_recovery()'`)).toBe('f');
   await resolvesTo('etcd-1', 'etcd', ['a']);
   await resolvesTo('tasks.etcd', 'etcd', ['b', 'c']);
   await guide.shell('a', 'tsflannel member resume');
 });
 
-test('the switchover keeps every row, and the drained members stay in their clusters', async () => {
+test('PgBouncer on each host writes to the primary', async () => {
+  guide.writeEverywhere('pgbouncer/pgbouncer.ini', PGBOUNCER_INI);
+  // The Compose labels let it through the policy, as a container of the database's own project.
+  await guide.everywhere(`docker run -d --name pooler --network shop --stop-signal KILL --user postgres \\
+    --label com.docker.compose.project=pg --label com.docker.compose.service=pooler \\
+    --volume ~/pgbouncer/pgbouncer.ini:/pgbouncer.ini programs pgbouncer /pgbouncer.ini`);
+  await poolersWrite();
+});
+
+test('the switchover keeps every row, PgBouncer follows it, and the drained members stay in their clusters', async () => {
   const rows = await sql('a', 'TABLE probes');
   await guide.follow(section('Move the primary before a drain'));
   expect(await sql('b', 'TABLE probes')).toBe(rows);
+  await poolersWrite();
   await allClustersWork('a');
   const report = await guide.shell('a', 'tsflannel member drain 2>&1');
   expect(report).toMatch(/Still in use.*etcd-1.*nats-1.*pg-1.*redis-1/s);

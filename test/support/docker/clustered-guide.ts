@@ -6,13 +6,13 @@ import { hasEnded, run } from '../command.ts';
 import { passes, until } from '../eventually.ts';
 import type { Named } from '../lab/cluster.ts';
 import type { Lab } from '../lab/lab.ts';
+import { blocksIn, commandsIn } from '../manual/blocks.ts';
 import { repository } from '../repository.ts';
 import { composeHosts, type GuideHost, ROUTER } from './compose-guide.ts';
 import { ENGINES, startEngine } from './docker-engine.ts';
 
 const GUIDE = readFileSync(join(repository, 'docs/guides/clustered.md'), 'utf8');
 const FILE = /^```\w+ (\S+)\n(.*?)^```/gms;
-const COMMAND = /^host-(\w)[$#] (.*)\n((?:(?!host-|```).*\n)*)/gm;
 
 export const HOSTS: readonly string[] = ['a', 'b', 'c'];
 
@@ -58,10 +58,11 @@ export class ClusteredGuide {
   /** Runs the commands of a part of the guide. One that is shown with its output is repeated until it prints that. */
   async follow(text: string): Promise<void> {
     const directories = new Map<string, string>();
-    for (const [, on = '', line = '', shown = ''] of text.matchAll(COMMAND)) {
+    for (const { host, line, shown } of commandsIn(blocksIn(text))) {
+      const on = host.replace('host-', '');
       const type = (): Promise<string> => this.shell(on, `cd ${directories.get(on) ?? '~'}; ${line}`);
-      if (shown === '') await type();
-      else await passes(line, async () => strictEqual(await type(), shown.trim()));
+      if (shown.length === 0) await type();
+      else await passes(line, async () => strictEqual(await type(), shown.join('\n')));
       const entered = /^cd (\S+)/.exec(line)?.[1];
       if (entered !== undefined) directories.set(on, entered);
     }
