@@ -1,5 +1,5 @@
 /**
- * Three voters with systemd and Docker return from backups of their running disks, by the runbooks of docs/guides/operations.md.
+ * Three voters with systemd and Docker return from backups of their running disks, by the runbooks of operations.md and backup.md.
  * Docker uses docker0 on host-a, where it has the drop-in, and the network tsflannel on the others. Only in the long run.
  */
 import { setTimeout as delay } from 'node:timers/promises';
@@ -78,8 +78,20 @@ function shellOf(root: DebianRoot): Shell {
   return { sh: (script) => root.shell(script) };
 }
 
+async function containersConnect(roots: readonly DebianRoot[]): Promise<void> {
+  for (const target of roots) {
+    const format = '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}';
+    const address = (await target.shell(`docker inspect --format '${format}' box`)).trim();
+    for (const source of roots.filter((root) => root !== target))
+      await passes(`the container on ${source.host.name} reaches ${address}`, () =>
+        source.shell(`docker exec box /busybox ping -c 1 -W 2 ${address}`),
+      );
+  }
+}
+
 describe('three voters that return from backups', { timeout: 600_000 }, () => {
   let host: Named<DebianRoot>;
+  let boot: (name: string, address: string) => Promise<DebianRoot>;
   let a: DebianRoot;
   let b: DebianRoot;
   let c: DebianRoot;
@@ -91,7 +103,7 @@ describe('three voters that return from backups', { timeout: 600_000 }, () => {
 
   useLab(async (lab) => {
     const lan = await lab.l2('lan');
-    const boot = async (name: string, address: string): Promise<DebianRoot> =>
+    boot = async (name, address) =>
       await bootWithDocker(await lab.host(name, { l2: lan, address, gateway: GATEWAY }), GATEWAY);
     a = await boot('host-a', '10.0.0.11/24');
     b = await boot('host-b', '10.0.0.12/24');
@@ -119,14 +131,7 @@ describe('three voters that return from backups', { timeout: 600_000 }, () => {
       await becomes(`the status of ${root.host.name}`, () => statusOf(root), whole, SLOW_MS);
       await hasUsualPace(root);
     }
-    for (const target of all()) {
-      const format = '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}';
-      const address = (await target.shell(`docker inspect --format '${format}' box`)).trim();
-      for (const source of all().filter((root) => root !== target))
-        await passes(`the container on ${source.host.name} reaches ${address}`, () =>
-          source.shell(`docker exec box /busybox ping -c 1 -W 2 ${address}`),
-        );
-    }
+    await containersConnect(all());
   }
 
   test('containers reach each other before the backups', async () => {
@@ -212,6 +217,32 @@ describe('three voters that return from backups', { timeout: 600_000 }, () => {
     await follow('A host went back to a VM snapshot', () => shellOf(b));
     await isWhole();
     await allHaveNetwork('wiki');
+    expect(await readSubnets()).toEqual(subnets);
+  });
+
+  test('two survivors recover, and the lost host joins them when it comes back', async () => {
+    await b.cutPower();
+    // host-a stands in for the runbook's second survivor.
+    await follow('The quorum is lost permanently', (name) => shellOf(name === 'host-d' ? a : host(name)));
+    await b.boot();
+    await b.shell(JSON.parse(await c.shell('tsflannel token create --json')).joinCommand);
+    await isWhole();
+    expect(await readSubnets()).toEqual(subnets);
+  });
+
+  test('a snapshot is restored on a new machine, whose container reaches those of the old hosts', async () => {
+    await follow('Back up', () => shellOf(a));
+    const f = await boot('host-f', '10.0.0.16/24');
+    await f.put(a.pathOf('/root/cluster.snapshot'), '/root');
+    const eachOldHost: Shell = {
+      async sh(script) {
+        for (const root of all()) await root.shell(script);
+        return '';
+      },
+    };
+    await follow('Restore into a new cluster', (name) => (name === 'host-f' ? shellOf(f) : eachOldHost));
+    await f.shell(`docker run ${BOX} --network tsflannel tools /busybox sleep inf`);
+    await containersConnect([...all(), f]);
     expect(await readSubnets()).toEqual(subnets);
   });
 });

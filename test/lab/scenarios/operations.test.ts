@@ -16,7 +16,7 @@ import type { Lab } from '../../support/lab/lab.ts';
 import { Machine } from '../../support/lab/machine.ts';
 import { startTraffic } from '../../support/lab/probes.ts';
 import { useLab } from '../../support/lab/use-lab.ts';
-import { follow, runbookTitles } from '../../support/manual/runbook.ts';
+import { follow, runbookTitles, type Shell } from '../../support/manual/runbook.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const DNS_CLIENT = fileURLToPath(new URL('../../../dist/test/support/dns-client.js', import.meta.url));
@@ -41,9 +41,9 @@ async function hasMembers(one: Machine, letters: readonly string[]): Promise<voi
 describe('a cluster of five', () => {
   let lab: Lab;
   let machine: Named<Machine>;
-  const typed = (title: string): Promise<readonly string[]> => {
+  const typed = (title: string, shellOf: (name: string) => Shell = machine): Promise<readonly string[]> => {
     followed.add(title);
-    return follow(title, machine);
+    return follow(title, shellOf);
   };
   const all = (): readonly Machine[] => VOTERS.map((letter) => machine(`host-${letter}`));
   const subnets = (): readonly string[] => all().map(({ subnet }) => subnet);
@@ -169,7 +169,11 @@ describe('a cluster of five', () => {
     await resolvesOtherHost();
     await isNamedBy(machine('host-a'), 'the disk is full');
     const missed = await createToken(machine('host-a'));
-    await typed('The disk is full');
+    // The reader frees some space between the runbook's two steps.
+    const [largest] = await typed('The disk is full', () => ({
+      sh: (script) => one.sh(`${script}rm -f /var/lib/tsflannel/filler`),
+    }));
+    expect(largest).toMatch(/^\d+M\t\/var\/lib\/tsflannel$/m);
     await passes('host-b has caught up', async () => {
       expect((await one.ask('tokenList', {})).data.map(({ id }) => id)).toContain(missed.id);
       const { raft, problems } = await one.status();
@@ -225,7 +229,10 @@ describe('a cluster of five', () => {
     await createToken(machine('host-a'));
     const { code, stderr } = await second.type('tsflannel agent');
     expect([code, stderr]).toEqual([6, expect.stringMatching(/rolled back or copied/)]);
-    await typed('A data directory was copied to a second host');
+    // These machines have no Docker. docker/clone follows the runbook with it.
+    await typed('A data directory was copied to a second host', (name) => ({
+      sh: (script) => machine(name).sh(script.replace(/^docker .*/m, '').replace('--docker', '--detach')),
+    }));
     await hasMembers(machine('host-a'), [...VOTERS, 'f']);
     expect(original.subnet).not.toBe(second.subnet);
   });
