@@ -154,7 +154,7 @@ describe('the manifest on a new cluster', { timeout: 3 * START_MS }, () => {
       spec: { template: { spec: { containers: [{ name: 'kube-flannel', livenessProbe: null }] } } },
     };
     await cluster.plane.kubectl(`patch ${DAEMON_SET} --patch='${JSON.stringify(patch)}'`);
-    await cluster.followGuide('livenessProbe');
+    await cluster.followGuide('FLANNELD_HEALTHZ_PORT');
     expect(await probes()).toBe(ofManifest);
     await cluster.rolledOut();
     await allWorks();

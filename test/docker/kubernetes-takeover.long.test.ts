@@ -26,6 +26,15 @@ import { repository } from '../support/repository.ts';
 const ALL_AT_ONCE = { type: 'RollingUpdate', rollingUpdate: { maxUnavailable: '100%' } };
 const FORMER_PATCH = join(repository, 'test/support/kubernetes/takeover-0.7.0.yaml');
 
+const CONTAINER = '/spec/template/spec/containers/0';
+/** A JSON patch that adds flannel's argument, and probes that name its port. */
+const OWN_HEALTH_PORT = Object.entries({
+  'args/-': '--healthz-port=8081',
+  ports: [{ name: 'healthz', containerPort: 8081 }],
+  livenessProbe: { httpGet: { path: '/healthz', port: 'healthz' } },
+  readinessProbe: { httpGet: { path: '/readyz', port: 'healthz' } },
+}).map(([path, value]) => ({ op: 'add', path: `${CONTAINER}/${path}`, value }));
+
 describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
   let lab: Lab;
   let cluster: ManifestLab;
@@ -202,12 +211,22 @@ describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
 
   test("the guide's probes pass on the patched DaemonSet, and open no port to other hosts", async () => {
     await expectSeamless(async () => {
-      await cluster.followGuide('livenessProbe');
+      await cluster.followGuide('FLANNELD_HEALTHZ_PORT');
       await cluster.rolledOut();
     });
     expect(await cluster.node('node-a').shell("ss -Hltn 'sport = 6474' | awk '{ print $4 }'")).toBe(
       '127.0.0.1:6474\n',
     );
+  });
+
+  test("the guide's other probes pass with the health port of flannel 0.28.9's manifest", async () => {
+    await expect(cluster.followGuide('describe ds')).rejects.toThrow();
+    await expectSeamless(async () => {
+      await cluster.plane.kubectl(`patch ${DAEMON_SET} --type=json -p '${JSON.stringify(OWN_HEALTH_PORT)}'`);
+      expect(await cluster.followGuide('describe ds')).toContain('--healthz-port=8081');
+      await cluster.followGuide('"port": 8081');
+      await cluster.rolledOut();
+    });
   });
 
   test("the image serves as the init container of flannel's Helm chart", async () => {
