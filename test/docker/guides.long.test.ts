@@ -277,7 +277,7 @@ describe('the guides in sequence', () => {
 
   step('restricted: the audit suggests the label that the guide shows, and enforce follows', async () => {
     await follow('restricted.md', '--policy audit');
-    await addSuggestedLabels(codeBlock('restricted.md', SUGGEST).replace(`host-a# ${SUGGEST}\n`, ''));
+    await addSuggestedLabels(codeBlock('restricted.md', '# Project shop'));
     await follow('restricted.md', '--policy enforce');
   });
 
@@ -296,10 +296,7 @@ describe('the guides in sequence', () => {
 
   step('egress: the audit finds what Prometheus needs, and then the LAN is closed', async () => {
     const forShop = (words: string): string =>
-      codeBlock('egress.md', words)
-        .replace('host-a# ', '')
-        .replace('web', 'shop')
-        .replace('blog,wiki', 'shop');
+      codeBlock('egress.md', words).replace('web', 'shop').replace('blog,wiki', 'shop');
     await shell('host-a', forShop('--egress audit'));
     await expectAllToWork();
     const suggestion = await eventually('an exception for each agent', async () => {

@@ -68,10 +68,8 @@ test("the line above a block names its hosts, because rendered pages hide a bloc
   expect(unnamed).toEqual([]);
 });
 
-/** Returns `host-a laptop` for a text that ends with "on host-a and the laptop:". */
+/** Returns `host-a laptop` for a text that ends with "on host-a and the laptop:", and `home` for "the machine at home". */
 function hostsNamedBy(lead: string): string | undefined {
-  return /.*\bon (.+):$/i
-    .exec(lead)?.[1]
-    ?.replaceAll(/,| and\b|\bthe /g, '')
-    .toLowerCase();
+  const names = /.*\bon (.+):$/i.exec(lead)?.[1]?.split(/, | and /);
+  return names?.map((name) => name.split(' ').at(-1)?.toLowerCase()).join(' ');
 }

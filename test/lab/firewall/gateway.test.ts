@@ -85,7 +85,7 @@ function rulesOfManual(words: string): readonly string[] {
     block
       .replace('5432', `${PORT}`)
       .replace('10.5.2.250', REMOTE)
-      .match(/(?<=# iptables ).*/g) ?? []
+      .match(/(?<=^iptables ).*/gm) ?? []
   );
 }
 
