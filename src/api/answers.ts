@@ -56,7 +56,10 @@ export const member = looseObject({
   leader: boolean,
   /** True between `member drain` and `member resume`; left out otherwise. */
   drained: optional(boolean),
-  /** True for an ephemeral host, and for such a host that no voter reaches; left out otherwise. */
+  /**
+   * `ephemeral` is true for an ephemeral host, and `gone` if no voter reaches that host. Both are left out
+   * otherwise.
+   */
   ephemeral: optional(boolean),
   gone: optional(boolean),
   lastContactMs: nullable(number),
@@ -114,14 +117,14 @@ export const nameEntry = looseObject({
   /** The DNS names that resolve to this entry on every host, its own name first. Other entries may share them. */
   names: array(string),
   kind: oneOf('container', 'host', 'service'),
-  /** Empty for a service. */
+  /** The name of the host; empty for a service. */
   nodeName: string,
   addresses: array(string),
   /** The container's Compose project. */
   project: optional(nullable(string)),
   /** The named network of these names and addresses; null on the shared network. */
   network: optional(nullable(string)),
-  /** False while the container is paused, starting or unhealthy. */
+  /** Whether the container is healthy. False while the container is paused, starting or unhealthy. */
   healthy: optional(boolean),
   /** False while there is no contact with the agent of the container's host, so that the entry may be outdated. */
   confirmed: optional(boolean),
@@ -207,10 +210,13 @@ const tokenFields = {
   expiresAt: string,
   /** How many hosts may still join with the token; null for any number. */
   usesLeft: nullable(number),
-  /** Set if those hosts stay learners until `member promote`. */
+  /** Set if the hosts that join with the token stay learners until `member promote`. */
   binding: optional(boolean),
   ephemeral: optional(boolean),
-  /** An estimate of how many more CA replacements outdate the token; 0 if it is outdated. Set from 3 down. */
+  /**
+   * An estimate of how many more CA replacements outdate the token; 0 if it is outdated. Left out if more
+   * than 3 are left.
+   */
   caReplacementsLeft: optional(number),
 };
 export const tokenEntry = looseObject(tokenFields);
@@ -251,7 +257,7 @@ export const drainChange = looseObject({
   unconfirmed: array(nodeRef),
   /** The host's containers that are left out for a replica, on at least one network. */
   withdrawn: array(string),
-  /** Those that still get new connections, because they have no usable replica. */
+  /** The host's containers that still get new connections, because they have no usable replica. */
   remaining: array(string),
   /** Whether the host votes, and the reachable voters that are not drained are no majority. */
   neededForQuorum: boolean,
@@ -282,9 +288,9 @@ export const whyAnswer = looseObject({
   facts: whyObservations,
   conclusion,
   name: nameOfAddress,
-  /** Set for the address of a service. If it has replicas, the other fields are about one of them. */
+  /** The service, if the address is a service address. If it has replicas, the other fields are about one of them. */
   service: optional(serviceEntry),
-  /** Set if a container has refused the connection, and its host can see its sockets. */
+  /** The container's listening sockets, if it has refused the connection and its host can see them. */
   listeners: optional(listeners),
 });
 export type WhyAnswer = ReturnType<typeof whyAnswer>;
@@ -296,7 +302,10 @@ export const pingAnswer = looseObject({
   /** The host whose lease has the address. */
   node: nodeRef,
   source: string,
-  /** `unsent`: there is no route to the address, or the packet is too long for the link. */
+  /**
+   * Whether the ping got a reply. `unsent`: there is no route to the address, or the packet is too long for
+   * the link.
+   */
   result: oneOf('answered', 'silent', 'unsent'),
   rttMs: nullable(number),
   /** The path that was selected when the ping ended. */

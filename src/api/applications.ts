@@ -46,10 +46,10 @@ export const ADDRESSES_PER_NETWORK_MAX = 4;
 export const FORMER_ADDRESSES_MAX = 8;
 export const DEPENDENCIES_MAX = 64;
 
-/** A name from another host, which may be faulty. */
+/** Parses a name from another host, which may be faulty: shortens it and makes it printable. */
 export const reportedName = (value: unknown): string => printable(string(value).slice(0, 255));
 const START_ERROR_LENGTH_MAX = 500;
-/** A runtime's error has its cause at the end, so a long one loses its beginning. */
+/** Parses a runtime's start error. Its cause is at the end, so a long error loses its beginning. */
 export function startErrorText(value: unknown): string {
   const shown = printable(
     string(value)
@@ -67,13 +67,16 @@ const containerNetwork = openObject({
   kind: oneOf('shared', 'named', 'local'),
   /** Set for a network that was created with `--internal`. */
   internal: optional(boolean),
-  /** Set if `--egress internet` confines it. */
+  /** Set if the network has `--egress internet`. */
   limited: optional(boolean),
-  /** Set if it has `--host-access` for any host. */
+  /** Set if the network has `--host-access` for any host. */
   openToHosts: optional(boolean),
-  /** None while the container is stopped. */
+  /** The container's addresses on this network; none while it is stopped. */
   addresses: list(ip, ADDRESSES_PER_NETWORK_MAX),
-  /** A fixed address outside its host's slice, which `addresses` lacks, and a free one in the slice. */
+  /**
+   * The container's fixed address, if that is outside its host's slice and so missing from `addresses`.
+   * `instead` is a free address in the slice.
+   */
   outsideSlice: optional(openObject({ address: ip, slice: cidr, instead: nullable(ip) })),
   /** Another container of its host that has the same MAC address on this network. */
   sameMacAs: optional(reportedName),
@@ -94,27 +97,30 @@ export const containerFields = {
   name: reportedName,
   /** The short id; null if it is not known. */
   id: nullable(reportedName),
-  /** Null if it is not known, as on a learner for the containers of other hosts. */
+  /** The image; null if it is not known, as on a learner for the containers of other hosts. */
   image: nullable(reportedName),
   project: nullable(reportedName),
   service: nullable(reportedName),
   state: oneOf(...CONTAINER_STATES),
-  /** Null without a health check. */
+  /** The result of the health check; null if the container has none. */
   health: nullable(oneOf(...CONTAINER_HEALTHS)),
   /** The exit code of a container that has ended; otherwise null. */
   exitCode: nullable(integer(Number.MIN_SAFE_INTEGER)),
-  /** When it last started (ISO 8601). */
+  /** When the container last started (ISO 8601). */
   startedAt: optional(reportedName),
-  /** When it last ended (ISO 8601), also if it runs again. */
+  /** When the container last ended (ISO 8601), also if it runs again. */
   endedAt: optional(reportedName),
   /** How often its restart policy has started it again. */
   restarts: optional(integer(0)),
   outOfMemory: optional(boolean),
   /** The runtime's error, if the last start of a stopped container has failed. */
   startError: optional(startErrorText),
-  /** The addresses on the cluster's networks that it has lost. */
+  /** The addresses on the cluster's networks that the container has lost. */
   lastAddresses: optional(list(ip, NETWORKS_PER_CONTAINER_MAX * ADDRESSES_PER_NETWORK_MAX)),
-  /** The same across restarts and reboots, the latest first. The host that lists the container adds these. */
+  /**
+   * The container's former addresses across restarts and reboots, the latest first. The host that lists the
+   * container adds these.
+   */
   formerAddresses: optional(list(formerAddress, FORMER_ADDRESSES_MAX)),
   removed: optional(boolean),
   /** Set for a container of `compose run`. */
@@ -123,23 +129,26 @@ export const containerFields = {
   dependsOn: optional(list(reportedName, DEPENDENCIES_MAX)),
   /** The entries of its label `io.tsflannel.allow-from`, if one of its networks has a policy. */
   allowFrom: optional(list(reportedName, ALLOW_ENTRIES_MAX)),
-  /** The service of which it is a replica while it runs. */
+  /** The service of which the container is a replica while it runs. */
   replicaOf: optional(reportedName),
   /** Whether a label says that other Compose projects may have replicas of that service. */
   sharesService: optional(boolean),
-  /** Set for a running container with data whose service `spread` has placed on this other host. */
+  /**
+   * The other host on which `spread` has placed this container's service. Set only for a running container
+   * with data.
+   */
   placedOn: optional(reportedName),
   /** Another host on which its service of a spread project runs too, with other data. */
   alsoOn: optional(reportedName),
-  /** Set if it does not follow the placement of `spread`, as after a start without that file. */
+  /** Set if the container does not follow the placement of `spread`, as after a start without compose.spread.yaml. */
   missesPlacement: optional(boolean),
-  /** Set if it cannot start for that reason, because `spread` has reserved one of its networks. */
+  /** Set if the container misses its placement and cannot start, because `spread` has reserved one of its networks. */
   onReservedNetwork: optional(boolean),
   /** The container of the same host whose network namespace it uses. */
   networkOwner: optional(reportedName),
   /** Its `--hostname` in lower case, if that has a dot and so is no name in the cluster's DNS. */
   hostname: optional(reportedName),
-  /** Whether it has got its stop signal, and still runs. */
+  /** Whether the container has received its stop signal, and still runs. */
   stopping: optional(boolean),
   /** Set if its Docker has the nftables backend, with which an internal network does not span hosts. */
   usesNftablesBackend: optional(boolean),
@@ -147,13 +156,16 @@ export const containerFields = {
   ports: list(publishedPort, PORTS_PER_CONTAINER_MAX),
 };
 
-/** A container is identified by its host and its name. */
+/** A container of the cluster, which is identified by its host and its name. */
 const container = looseObject({
   node: nodeRef,
   ...containerFields,
-  /** Its host gave no current list, so this is the last known state. */
+  /** Whether this is only the last known state, because the container's host gave no current list. */
   stale: boolean,
-  /** Set for a stale container that had stopped, or whose host is offline. Another may still be serving. */
+  /**
+   * Set for a stale container that had stopped, or whose host is offline. Any other stale container may still
+   * be serving.
+   */
   unavailable: optional(boolean),
 });
 export type Container = Parsed<typeof container>;
@@ -164,7 +176,7 @@ const connectionEnd = looseObject({
   node: nullable(nodeRef),
   /** The name of the container or host; null for an external address, and for a container that is not known. */
   name: nullable(string),
-  /** Null for the external addresses that a host has combined because they were too many. */
+  /** The address of this end; null for the external addresses that a host has combined because they were too many. */
   address: nullable(ip),
 });
 export type ConnectionEnd = Parsed<typeof connectionEnd>;
@@ -202,7 +214,7 @@ const denialEnd = text(/^[\w./-]{1,511}$/);
 /** The attempts of one client at one port of a server that a network's policy does not permit. */
 export const denial = openObject({
   network: reportedName,
-  /** False in an audit, which drops nothing. */
+  /** Whether the packets were dropped; false in an audit. */
   enforced: boolean,
   client: denialEnd,
   server: denialEnd,
@@ -210,11 +222,11 @@ export const denial = openObject({
   from: ip,
   to: ip,
   protocol: oneOf(...PROTOCOLS),
-  /** Null for a ping. */
+  /** The server's port; null for a ping. */
   port: nullable(port),
   packets: integer(0),
   ageSeconds: integer(0),
-  /** The server's own list, and the entry that it lacks; null if none would help. */
+  /** The server's allow-from list, and the entry that it lacks; null if no entry would help. */
   entries: list(entry, ALLOW_ENTRIES_MAX),
   missingEntry: nullable(entry),
   /** The server that had the address `to` before, and that the client seems to mean. */
@@ -227,7 +239,7 @@ export type Denial = Parsed<typeof denial>;
 /** The attempts of one client at one destination that a network's `--egress` does not permit. */
 export const egressDenial = openObject({
   network: reportedName,
-  /** False in an audit, which drops nothing. */
+  /** Whether the packets were dropped; false in an audit. */
   enforced: boolean,
   client: denialEnd,
   /** The Compose project whose exceptions count for the client. */
@@ -235,7 +247,7 @@ export const egressDenial = openObject({
   from: ip,
   to: ip,
   protocol: oneOf(...PROTOCOLS),
-  /** Null for a ping. */
+  /** The destination port; null for a ping. */
   port: nullable(port),
   packets: integer(0),
   ageSeconds: integer(0),
@@ -250,7 +262,7 @@ export type EgressDenial = Parsed<typeof egressDenial>;
 
 const applicationHost = looseObject({
   ...nodeRefFields,
-  /** `old`: the host's version does not report containers and connections. */
+  /** Whether the host has reported. `old`: the host's version does not report containers and connections. */
   state: oneOf('ok', 'unreachable', 'old'),
   /** Set for an unreachable host to which no path works either. Otherwise only its agent may have stopped. */
   offline: optional(boolean),
@@ -276,11 +288,14 @@ export const applications = looseObject({
   /** The containers that were removed recently. Older agents leave out this list and the next. */
   removed: optional(array(container)),
   services: optional(array(serviceEntry)),
-  /** Failures first. Empty unless they were requested. */
+  /** The connections, failures first. Empty unless they were requested. */
   connections: array(connection),
-  /** Those of the last week, the latest first. Left out if there are none, or connections were not requested. */
+  /**
+   * The policies' denials of the last week, the latest first. Left out if there are none, or connections were
+   * not requested.
+   */
   denials: optional(array(denial)),
-  /** The same for `--egress`, with the present `--allow-to` of the networks that they name. */
+  /** The denials of `--egress`, like `denials`, and the present `--allow-to` of the networks that they name. */
   egressDenials: optional(array(egressDenial)),
   egressExceptions: optional(array(looseObject({ network: string, allowTo: array(string) }))),
   /** Whether a limit has cut a list, here or on any host. */

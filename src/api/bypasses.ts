@@ -1,4 +1,7 @@
-/** How the commands word what gets past a network's restrictions, and names that lead astray. Pure. */
+/**
+ * How the commands describe what gets past a network's restrictions, and names that resolve to the wrong
+ * container. Pure.
+ */
 import { DOMAIN } from '../config/domain.ts';
 import { type Bypass, FINDINGS_MAX, type NameClash, type NetworkHost } from './networks.ts';
 import { defaultNetworkLine } from './problems/network-advice.ts';

@@ -1,7 +1,7 @@
 /** The field by which a command that sets something tells a script whether there was anything to do. */
 import { boolean, looseObject, optional, type Parsed, type Parser } from '../lib/text/strict-json.ts';
 
-/** Agents up to 0.4.0 leave the field out. */
+/** Whether the command has changed anything. Agents up to 0.4.0 leave the field out. */
 const changeReport = looseObject({ changed: optional(boolean) });
 
 /** A result as this version's agent reports it. */

@@ -7,7 +7,10 @@ import type { Ip } from '../lib/net/ip.ts';
 import type { Connection, ConnectionEnd, Container } from './applications.ts';
 import type { ServiceEntry } from './networks.ts';
 
-/** UDP without a reply is a failure only if it has a cause: metrics and logs are often sent that way. */
+/**
+ * Whether the connection counts as failing. UDP without a reply is a failure only if it has a cause: metrics
+ * and logs are often sent that way.
+ */
 export function isFailing({
   protocol,
   outcome,
@@ -17,7 +20,7 @@ export function isFailing({
   return outcome !== 'established';
 }
 
-/** Conntrack lists a connection as established long after the host at one end has gone. */
+/** Whether an established connection has lost the host at one end. Conntrack still lists it long afterwards. */
 export function isCut({ outcome, unavailableHost }: Connection): boolean {
   return outcome === 'established' && unavailableHost !== undefined;
 }

@@ -9,7 +9,7 @@ import { cause } from './problems/conclusions.ts';
 import { LIST_EXCHANGE_FIX, unconfirmedText } from './problems/unconfirmed.ts';
 import type { Conclusion } from './why.ts';
 
-/** A value for the label of the containers of one service, or of a plain container. */
+/** A suggested allow-from label for the containers of one service, or for a plain container. */
 export interface Suggestion {
   readonly server: string;
   readonly label: string;

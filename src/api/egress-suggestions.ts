@@ -8,7 +8,7 @@ const LINK_LOCAL = toCidr('169.254.0.0/16');
 
 export interface EgressSuggestion {
   readonly network: string;
-  /** The whole list, because the option replaces it. */
+  /** The new value of `--allow-to`. It is the whole list, because the option replaces the old one. */
   readonly allowTo: readonly string[];
   /** The entries of `allowTo` that are new. */
   readonly added: readonly string[];
@@ -31,7 +31,7 @@ export function suggestExceptions(
 /** Why the entry that these denials lack should not be added without a second thought; null if it may. */
 export function objectionTo(denials: readonly [EgressDenial, ...EgressDenial[]]): string | null {
   const [{ to, missingEntry }] = denials;
-  // The SDKs of clouds try it by default, also in applications that do not need it.
+  // The SDKs of clouds try the metadata service by default, also in applications that do not need it.
   if (cidrContains(LINK_LOCAL, to)) return "may be a cloud's metadata service, which hands out credentials";
   // Only a gateway mode or a firewall rule of the administrator's makes such an entry work.
   if (denials.some(({ toContainer }) => toContainer))

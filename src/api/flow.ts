@@ -9,7 +9,10 @@ const localKind = nullable(oneOf('container', 'host'));
 export type LocalKind = Parsed<typeof localKind>;
 
 export const flow = openObject({
-  /** The addresses are null for external ends that were combined. The client's is before NAT, the server's after it. */
+  /**
+   * The addresses of the ends: the client's before NAT, the server's after it. Null for external ends that were
+   * combined.
+   */
   client: nullable(ip),
   server: nullable(ip),
   localClient: localKind,

@@ -95,7 +95,7 @@ export type ServiceEntry = Parsed<typeof serviceEntry>;
 /** The most bypasses, and the most clashes of names, that one host reports for a network. */
 export const FINDINGS_MAX = 1_024;
 
-/** From another host, which may be faulty. */
+/** Parses a name from another host, which may be faulty: shortens it and makes it printable. */
 const reported = (value: unknown): string => printable(string(value).slice(0, 511));
 
 /** One way in which a running container gets past the restrictions of a network. */
@@ -111,7 +111,7 @@ const bypass = openObject({
 });
 export type Bypass = Parsed<typeof bypass>;
 
-/** `identity` is `PROJECT/SERVICE` or `/CONTAINER`. */
+/** A container in a name clash. `identity` is `PROJECT/SERVICE` or `/CONTAINER`. */
 const party = openObject({ container: reported, identity: reported });
 
 /** A name that leads `client` to `server` on a network, although it probably means `intended`. */
@@ -145,7 +145,7 @@ const networkHost = looseObject({
   reason: nullable(string),
   /** True if the reason is that the host's firewall tools or kernel have refused the network's rules. Otherwise left out. */
   rulesRefused: optional(boolean),
-  /** Null if the host's containers are not known. */
+  /** The host's containers on the network; null if they are not known. */
   containers: nullable(array(networkContainer)),
   ...findingFields,
 });
@@ -153,7 +153,7 @@ export type NetworkHost = Parsed<typeof networkHost>;
 
 /** Who may reach the running containers of one Compose service, or a plain container, under a policy. */
 const networkPermission = looseObject({
-  /** `PROJECT/SERVICE` or `/CONTAINER`. */
+  /** The server, as `PROJECT/SERVICE` or `/CONTAINER`. */
   server: string,
   containers: number,
   accepts: array(string),
@@ -172,7 +172,10 @@ export const networkDetails = looseObject({
 });
 export type NetworkDetails = Parsed<typeof networkDetails>;
 
-/** Docker's embedded DNS server forwards no query from an internal network, so the agent never sees it. */
+/**
+ * The notice that containers on an internal network need `--dns`. Docker's embedded DNS server forwards no
+ * query from an internal network, so the agent never sees it.
+ */
 export function internalDnsNotice(name: string, range: Cidr): string {
   return `Containers on the internal network ${name} resolve names on other hosts only with "--dns ${dnsAddressOf(range)}", or that address under "dns:" in Compose.`;
 }

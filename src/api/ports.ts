@@ -24,12 +24,15 @@ const targetState = oneOf(
 export type TargetState = Parsed<typeof targetState>;
 
 const VERDICT = {
-  /** `kept`: the entry uses the port itself. `target`: the host is no entry, and so cannot tell. */
+  /**
+   * Whether the port is served. `kept`: the entry host uses the port itself. `target`: this host is no entry
+   * host, and so cannot tell.
+   */
   state: oneOf('served', 'unserved', 'kept', 'unknown', 'target'),
   /** Sentences on what is amiss, and on what to do. Empty if nothing is. */
   reason: string,
   fix: string,
-  /** An active target gets this host's new connections. */
+  /** The target hosts. An active one gets this host's new connections. */
   targets: array(looseObject({ name: string, state: targetState, active: boolean })),
 };
 
@@ -52,7 +55,7 @@ const connectionResult = oneOf('open', 'closed', 'filtered');
 /** The result of an entry host's TCP connection to its own port; null if it has made none. */
 export const portConnection = nullable(connectionResult);
 
-/** The result of its connection straight to one target host. */
+/** The result of an entry host's TCP connection straight to one target host. */
 export const targetConnection = looseObject({ name: string, result: connectionResult });
 export type TargetConnection = Parsed<typeof targetConnection>;
 
@@ -60,12 +63,15 @@ export const portExamination = looseObject({
   entry: string,
   status: portStatus,
   connection: portConnection,
-  /** Left out by agents up to 0.5.0. A target host that gets all connections is tested by `connection`. */
+  /**
+   * The connections to single target hosts. Left out by agents up to 0.5.0. A target host that gets all
+   * connections is tested by `connection`.
+   */
   targetConnections: optional(array(targetConnection)),
 });
 export type PortExamination = Parsed<typeof portExamination>;
 
-/** `served by nas`, `not served`. */
+/** The state of a port in words, such as `served by nas` or `not served`. */
 export function portStateText({ state, targets }: PortVerdict): string {
   const active = targets.filter((target) => target.active).map(({ name }) => name);
   const texts = {

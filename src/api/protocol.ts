@@ -51,7 +51,10 @@ const logLevel = oneOf(...LOG_LEVELS);
  * one.
  */
 export const METHODS = {
-  /** `dataDir` is the path that the agent sees. Agents up to 1.0.0 and on Kubernetes leave it out. */
+  /**
+   * The agent's version and process id. `dataDir` is the path that the agent sees. Agents up to 1.0.0 and on
+   * Kubernetes leave it out.
+   */
   version: { params: none, answer: looseObject({ version: string, pid: number, dataDir: optional(string) }) },
   status: { params: none, answer: status },
   /** The status of any member, as its own agent reports it. With `withoutVoting`, that agent does not query the voters. */
@@ -115,8 +118,8 @@ export const METHODS = {
     answer: localRead(array(answers.leasePeriodEntry)),
   },
   /**
-   * A null `subnet` takes a free range from the pool, and `ifNeeded` accepts an equal network. Responds when the
-   * responding hosts have the network.
+   * Creates a network. A null `subnet` takes a free range from the pool, and `ifNeeded` accepts an equal
+   * network. Responds when the responding hosts have the network.
    */
   networkCreate: {
     params: looseObject({
@@ -134,15 +137,18 @@ export const METHODS = {
     answer: withChanged(networkDetails),
   },
   networkList: { params: none, answer: localRead(array(networkEntry)) },
-  /** `network` is a name, an id, or the start of an id. */
+  /** A network with its state on every host. `network` is a name, an id, or the start of an id. */
   networkInspect: { params: looseObject({ network: string }), answer: networkDetails },
-  /** Needs `yes` if stopped containers use the network, or if the containers of a host are not known. */
+  /**
+   * Removes a network. Needs `yes` if stopped containers use the network, or if the containers of a host are
+   * not known.
+   */
   networkRemove: {
     params: looseObject({ network: string, yes: boolean }),
     answer: withChanged(networkDetails),
   },
   serviceList: { params: none, answer: array(serviceEntry) },
-  /** `service` is NAME or NAME.NETWORK. */
+  /** One service with its replicas. `service` is NAME or NAME.NETWORK. */
   serviceInspect: { params: looseObject({ service: string }), answer: serviceEntry },
   serviceRemove: { params: looseObject({ service: string, yes: boolean }), answer: serviceEntry },
   /** Returns when the agent knows the containers that have started, on its own host or on all. Waits up to 3 s. */
@@ -152,7 +158,7 @@ export const METHODS = {
     params: looseObject({ project: string, services: array(string) }),
     answer: array(looseObject({ service: string, host: string })),
   },
-  /** `ports` are written as on the command line. A null `on` means all hosts. */
+  /** Adds forwarded ports. `ports` are written as on the command line. A null `on` means all hosts. */
   portAdd: {
     params: looseObject({ ports: array(string), on: nullable(portHosts), to: portHosts }),
     answer: array(withChanged(portDetails)),
@@ -162,12 +168,12 @@ export const METHODS = {
     params: looseObject({ ports: array(string) }),
     answer: looseObject({ removed: array(string), unconfirmed: array(string) }),
   },
-  /** Null unless `host` is the name or address of an entry host of the port. */
+  /** Examines a forwarded port. Null unless `host` is the name or address of an entry host of the port. */
   portWhy: {
     params: looseObject({ host: string, protocol: oneOf(...PORT_PROTOCOLS), port: tcpPort }),
     answer: nullable(portExamination),
   },
-  /** `uses` is how many hosts may join with the token; null for any number. */
+  /** Creates a join token. `uses` is how many hosts may join with the token; null for any number. */
   tokenCreate: {
     params: looseObject({
       role: answers.memberRole,

@@ -68,14 +68,14 @@ const problemFields = looseObject({
   peers: optional(array(string)),
   /** The containers of this host that the problem is about. Only problems that a missed placement can cause have it. */
   containers: optional(array(string)),
-  /** Absent if no decision needs more than the code, and from agents up to 1.2.0. */
+  /** The facts for programs. Absent if no decision needs more than the code, and from agents up to 1.2.0. */
   traits: optional(traits),
   /** The code of another problem in the same list that causes this one. Only JSON output shows such a problem. */
   explainedBy: optional(string),
 });
 
 declare const DECLARED: unique symbol;
-/** A problem comes from the catalogue (problems/catalogue.ts) or from an agent's JSON, which may have unknown codes. */
+/** A problem from the catalogue (problems/catalogue.ts), or from an agent's JSON, which may have unknown codes. */
 export type Problem = ReturnType<typeof problemFields> & { readonly [DECLARED]: true };
 
 export function parseProblem(value: unknown): Problem {
@@ -161,7 +161,10 @@ const measurementFields = {
 };
 
 const pathFields = {
-  /** `impossible`: the configuration or the network rules this path out. `unknown`: no probe was answered yet. */
+  /**
+   * The path's state. `impossible`: the configuration or the network rules this path out. `unknown`: no probe was
+   * answered yet.
+   */
   state: oneOf('proven', 'dead', 'unknown', 'impossible'),
   ...measurementFields,
   /** Why the path is not up, or carries shorter packets than the links allow. */
@@ -195,9 +198,9 @@ export const wireguardStatus = looseObject({
 /** The status of each path to a peer, under the name of its kind. */
 const pathsFields = {
   direct: optional(nullable(pathStatus)),
-  /** In an encrypted network this path is `impossible`. */
+  /** The VXLAN tunnel. In an encrypted network this path is `impossible`. */
   vxlan: optional(nullable(pathStatus)),
-  /** Left out in a network without encryption. */
+  /** The WireGuard tunnel; left out in a network without encryption. */
   wireguard: optional(wireguardStatus),
 } satisfies Record<PathKind, unknown>;
 
@@ -210,7 +213,10 @@ const peerStatus = looseObject({
   behindNat: optional(boolean),
   /** True between `member drain` and `member resume`; left out otherwise. */
   drained: optional(boolean),
-  /** True for an ephemeral host, and for such a host that no voter reaches; left out otherwise. */
+  /**
+   * `ephemeral` is true for an ephemeral host, and `gone` if no voter reaches that host. Both are left out
+   * otherwise.
+   */
   ephemeral: optional(boolean),
   gone: optional(boolean),
   subnet: nullable(cidr),
@@ -254,7 +260,7 @@ export const status = looseObject({
   cluster: looseObject({ id: nullable(string) }),
   node: nodeStatus,
   raft: raftStatus,
-  /** Left out in a Raft cluster. */
+  /** The connection to the Kubernetes API server; left out in a Raft cluster. */
   kubernetes: optional(kubernetesStatus),
   lease: nullable(leaseStatus),
   routes: routeCounts,
@@ -262,7 +268,7 @@ export const status = looseObject({
   encryption: optional(nullable(oneOf('none', 'wireguard', 'sites'))),
   /** The bytes that this host has forwarded between other hosts; left out if it is not a relay. */
   relayedBytes: optional(number),
-  /** Left out while the fast path is off. */
+  /** The fast path's counters and interfaces; left out while it is off. */
   fastPath: optional(fastPathStatus),
   /** Why the firewall rules are in nftables alone: iptables lacks its `program`, `modules` or `table`. */
   iptablesLacks: optional(string),

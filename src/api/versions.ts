@@ -4,7 +4,7 @@ import { looseObject, nullable, type Parsed, string } from '../lib/text/strict-j
 export const hostVersion = looseObject({
   id: string,
   name: string,
-  /** Null if the host's agent has not responded. */
+  /** The agent's version; null if it has not responded. */
   version: nullable(string),
 });
 export type HostVersion = Parsed<typeof hostVersion>;
@@ -15,7 +15,10 @@ export function isVersion(text: string | null): text is string {
   return text !== null && VERSION.test(text);
 }
 
-/** Negative if `a` is older: 0.9.0 precedes 0.10.0, and 1.0.0-rc.1 precedes 1.0.0. A `+build` does not count. */
+/**
+ * Compares two versions; negative if `a` is older. 0.9.0 precedes 0.10.0, and 1.0.0-rc.1 precedes 1.0.0. A
+ * `+build` does not count.
+ */
 export function compareVersions(a: string, b: string): number {
   const [, releaseA = '', preReleaseA] = VERSION.exec(a) ?? [];
   const [, releaseB = '', preReleaseB] = VERSION.exec(b) ?? [];

@@ -3,7 +3,7 @@ import type { BridgeFault, Conclusion } from '../why.ts';
 import { cause, type Place, unknown } from './conclusions.ts';
 import { commandWord } from './definition.ts';
 
-/** Completes a sentence that starts with the bridge. */
+/** The fault in words, to complete a sentence that starts with the bridge. */
 export function bridgeState(fault: BridgeFault): string {
   const addresses = missingAddresses(fault);
   const states = fault.isDown ? ['is down'] : [];
@@ -14,7 +14,10 @@ export function bridgeState(fault: BridgeFault): string {
   return states.join(' and ');
 }
 
-/** A restart of the runtime would stop the containers. `host` is left out for this host. */
+/**
+ * The commands that repair the bridge without a restart of the runtime, which would stop the containers.
+ * `host` is left out for this host.
+ */
 export function bridgeRepair(fault: BridgeFault, host?: string): string {
   const device = commandWord(fault.bridge, 'BRIDGE');
   const commands = missingAddresses(fault).map((address) => `"ip address add ${address} dev ${device}"`);
@@ -28,7 +31,7 @@ export function brokenBridgeCause({ host, side }: Place, fault: BridgeFault): Co
   return cause(`no-bridge-${side}`, text, bridgeRepair(fault, host));
 }
 
-/** Two containers of one bridge need no gateway, but the host's probes do. */
+/** The conclusion for two containers on a broken bridge. They need no gateway, but the host's probes do. */
 export function brokenBridgeInconclusive(host: string, fault: BridgeFault): Conclusion {
   const text = `The bridge ${fault.bridge} on ${host} ${bridgeState(fault)}, so connections between its containers cannot be tested.`;
   return unknown(text, bridgeRepair(fault, host));

@@ -22,7 +22,7 @@ export interface ForeignSubnet {
   /** The bridge's network in Docker or Podman, if that is known. */
   readonly network: string | null;
   readonly hasLiveRestore: boolean;
-  /** Left out for other bridges. */
+  /** How docker0 can leave the subnet; left out for other bridges. */
   readonly docker0?: Docker0Move;
 }
 
@@ -107,7 +107,7 @@ export const BRIDGE_PROBLEMS = {
     containers: ({ containers }) => containers,
     text: ({ containers, bridges }) =>
       `${containers.length === 1 ? 'A running container is' : `${containers.length} running containers are`} detached from ${list(bridges)}, and cut off: ${list(containers)}.`,
-    // Podman creates a missing bridge when a container starts, and Docker only when it starts itself.
+    // Podman creates a missing bridge when a container starts, and Docker only when dockerd starts.
     fix: ({ containers, isBridgeDeleted }, { name, cli, restart }) =>
       isBridgeDeleted && name === 'Docker'
         ? `The bridge was deleted. Restart Docker, which recreates it: "${restart}".`

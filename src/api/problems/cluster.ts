@@ -30,7 +30,7 @@ const DAMAGE: DatabaseDamage = {
 export interface AbsentPeers {
   readonly addresses: readonly string[];
   readonly voter: string;
-  /** What three voters take: the learners to promote, and the number of further hosts. */
+  /** What is needed for three voters: the learners to promote, and the number of further hosts. */
   readonly promote: readonly string[];
   readonly hostsNeeded: number;
 }

@@ -33,7 +33,7 @@ export function containerFault(container: Container): Conclusion | null {
   return health === 'unhealthy' ? fault('container-unhealthy', 'fails its health check') : null;
 }
 
-/** Such a container has logged nothing, and its exit code may be that of its previous run. */
+/** The conclusion for a container that could not start. It has no log, and its exit code may be from an earlier run. */
 function failedStart({ name, node, startError }: Container): Conclusion {
   return cause(
     'container-stopped',

@@ -3,7 +3,7 @@ import { commandWord, defineForRaft, list } from './definition.ts';
 import type { RuntimeTerms } from './runtime-terms.ts';
 
 export interface CoveringNetwork {
-  /** The runtime's name for it; null if the runtime does not list it, as while it is stopped. */
+  /** The runtime's name for the network; null if the runtime does not list it, as while it is stopped. */
   readonly network: string | null;
   readonly bridge: string;
   readonly subnet: string;

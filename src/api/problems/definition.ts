@@ -32,24 +32,27 @@ export interface Definition<Facts, Cause extends string, Terms = PlatformTerms> 
   readonly isAdvisory?: true;
   /** The check of `doctor` that shows the problem. */
   readonly check: CheckCode;
-  /** The codes of the problems that cause this one. It is not shown beside them. */
+  /** The codes of the problems that cause this one. This problem is hidden while they are shown. */
   readonly explainedBy?: readonly Cause[];
   /** Set if the problem cuts this host off from its cluster. Such problems are listed first. */
   readonly isolatesHost?: true;
   /** Set by `defineForRaft`. */
   readonly isRaftOnly?: true;
   readonly repair?: Repair;
-  /** Set if `doctor` finds the problem without an agent, but advises starting one or `doctor --fix`. It hides that where no agent may start. */
+  /**
+   * Set if the fix is to start an agent or to run `doctor --fix`, for a problem that `doctor` finds without an agent.
+   * `doctor` hides such a problem on a host where no agent may start.
+   */
   readonly fixNeedsAgent?: true | ((facts: Facts) => boolean);
   /** Set if the agent knows more than `doctor` can read, such as other hosts' containers. `doctor` then keeps the agent's report. */
   readonly isJudgedByAgent?: true;
-  /** Facts for the reference, one set for each variant of the text. Their type is the type of the facts. */
+  /** Example facts for the generated reference, one set for each variant of the text. `Facts` is inferred from them. */
   readonly examples: readonly Facts[];
   /** The names of the other hosts that the problem is about. Without it, the problem is about this host. */
   readonly peers?: (facts: Facts) => readonly string[];
   /** The containers that the problem is about. As a cause, it then explains only the problems of those containers. */
   readonly containers?: (facts: Facts) => readonly string[];
-  /** The facts that other code decides by. It never reads `text` or `fix` for that. */
+  /** The facts on which other code bases its decisions, so that it never has to read `text` or `fix`. */
   readonly traits?: (facts: Facts) => Traits;
   /** What failed, with names and numbers. */
   readonly text: (facts: Facts, terms: Terms) => string;
@@ -86,8 +89,9 @@ export function list(items: readonly string[]): string {
 }
 
 /**
- * A name from a label, a container runtime or another host, for a command that users paste as root. One that a
- * shell would interpret is replaced and not quoted, because the command itself is printed in quotes.
+ * Returns `name` if it is safe in a command that users paste as root, and otherwise the placeholder. Names
+ * come from labels, container runtimes and other hosts. They are not quoted, because the command itself is
+ * printed in quotes.
  */
 export function commandWord(name: string, placeholder: string): string {
   return /^\w[\w.-]*$/.test(name) ? name : placeholder;

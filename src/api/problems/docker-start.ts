@@ -21,7 +21,7 @@ export interface SettingConflict {
   readonly key: string;
   /** The configuration file that has the key; null for an option of dockerd's command line. */
   readonly file: string | null;
-  /** Completes a sentence that begins with the setting. */
+  /** Why the setting does not fit. Completes a sentence that begins with the setting. */
   readonly reason: string;
   readonly stops: 'docker' | 'containers' | 'nothing';
   /** The address to use instead. Without one, the setting has to be removed. */
@@ -117,7 +117,7 @@ export function changeText({ added, removed }: CommandChange): string {
   return sentences.join(' ') || 'The options are in another order.';
 }
 
-/** Other hosts and support bundles get the text, so it omits the credentials of proxies and log drivers. */
+/** A dockerd option, shortened and without proxy or log credentials, because other hosts and support bundles get it. */
 function shownOption(option: string): string {
   const shown = option
     .replace(/(:\/\/|proxy[= ](?!.*:\/\/)).*@/, '$1...@')
@@ -125,7 +125,10 @@ function shownOption(option: string): string {
   return shown.length > OPTION_CHARS_MAX ? `${shown.slice(0, OPTION_CHARS_MAX)}...` : shown;
 }
 
-/** The path comes from the command line of a process, and users paste it as root. */
+/**
+ * A socket's path for a command that users paste as root, or a placeholder. The path comes from a process's
+ * command line.
+ */
 function socketWord(path: string): string {
   return /^[\w./@-]{1,108}$/.test(path) ? path : '/PATH';
 }

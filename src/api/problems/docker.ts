@@ -275,7 +275,10 @@ export const DOCKER_PROBLEMS = {
   }),
 };
 
-/** For containers that have no network to move to, if commands alone give docker0 the subnet. Otherwise null. */
+/**
+ * The advice to restart Docker with this host's subnet. Null unless the containers have no network to move to,
+ * and commands alone give docker0 the subnet.
+ */
 function restartFix(advice: Docker0Advice, runtime: RuntimeTerms): string | null {
   const { steps, choices, usableNetwork, move, hasLiveRestore } = advice;
   if (steps !== null || choices.length > 0 || usableNetwork !== null || hasLiveRestore) return null;
@@ -319,7 +322,10 @@ function running(containers: readonly string[]): string {
   return plural(containers.length, 'container runs', 'containers run');
 }
 
-/** `isDraining`: the containers are in a former subnet of this host, where other hosts still reach them. */
+/**
+ * Says that containers are outside this host's subnet, and what follows from that. `isDraining`: the
+ * containers are in a former subnet of this host, where other hosts still reach them.
+ */
 function outside(subnets: readonly string[], isDraining: boolean): string {
   const consequence = isDraining ? 'its former subnet cannot be released' : 'other hosts do not reach them';
   return `not in this host's subnet ${subnets.join(' and ')}, so ${consequence}`;

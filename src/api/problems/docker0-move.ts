@@ -37,7 +37,7 @@ function steps(move: Docker0Move, { restart, configFile, bridgeOptions }: Runtim
   }
 }
 
-/** tsflannel's drop-in has no fixed subnet to replace. */
+/** The step that sets docker0's range. tsflannel's drop-in has no fixed subnet to replace, so it is removed. */
 function bipStep(file: string | null, configFile: string): string {
   if (!file?.endsWith('/tsflannel.conf')) return `Set it as the bip in ${file ?? configFile}`;
   return `Remove ${file}, set that range as the bip in ${configFile}`;

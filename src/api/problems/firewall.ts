@@ -22,7 +22,10 @@ export interface BlockedForwarding {
   readonly subnets: readonly string[];
   readonly ranges: readonly string[];
   readonly firewalld: FirewalldSteps | null;
-  /** Set if reordering DOCKER-USER frees the pods. An accept there would bypass their policies. */
+  /**
+   * The rules to reorder, if reordering DOCKER-USER lets the pods' traffic pass. An accept there would bypass
+   * their policies.
+   */
   readonly detour?: BlockedDetour | null;
 }
 

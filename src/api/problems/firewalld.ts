@@ -2,14 +2,17 @@
 import { type Cidr, cidrFamily } from '../../lib/net/cidr.ts';
 import { DOCKER_TERMS, type PlatformTerms } from './runtime-terms.ts';
 
-/** See src/dataplane/firewall/strict-forwarding.ts. */
+/** How messages name firewalld's strict mode. See src/dataplane/firewall/strict-forwarding.ts. */
 export const STRICT_FIREWALLD = 'firewalld has StrictForwardPorts=yes';
-/** The advice for further ports follows when these are permitted. */
+/** The most rules in one advice. The advice for further ports follows when these are permitted. */
 const RULES_MAX = 4;
 const HOST_POLICY = 'tsflannel-host';
-/** The advice for further flows follows when these are permitted. */
+/** The most flows in one advice. The advice for further flows follows when these are permitted. */
 const FLOWS_MAX = 16;
-/** Late, so that the administrator's own policies come first. Only the zones' targets are overridden. */
+/**
+ * The priority of the policy for ranges: late, so that the administrator's own policies come first. Only the
+ * zones' targets are overridden.
+ */
 const RANGES_PRIORITY = 30_000;
 
 type Terms = Pick<PlatformTerms, 'name'>;
@@ -51,15 +54,21 @@ export interface RangeSteps {
 export type FirewalldSteps = DockerZoneSteps | RangeSteps;
 
 export interface Permit {
-  /** An address that no packet is sent to, so that the forward port changes none. It tells what the rule is for. */
+  /**
+   * An address that no packet is sent to, so that the forward-port rule changes no packet. It shows what the rule
+   * is for.
+   */
   readonly unused: string;
-  /** Each as `80/tcp`, `5000-5010/udp` or `PORT/tcp`. */
+  /** The ports to permit, each as `80/tcp`, `5000-5010/udp` or `PORT/tcp`. */
   readonly ports: readonly string[];
   /** Whether the clients are programs of this host. */
   readonly isForHost: boolean;
 }
 
-/** firewalld can only permit a port number, by way of a forward port of its own. */
+/**
+ * The commands that permit the ports. firewalld can only permit a port number, through a forward-port rule of
+ * its own.
+ */
 export function permitAdvice({ unused, ports, isForHost }: Permit, terms: Terms = DOCKER_TERMS): string {
   const rules = ports.slice(0, RULES_MAX).map((each) => {
     const [port, protocol] = each.split('/');
@@ -133,7 +142,10 @@ function dockerPolicyCalls(policy: string): readonly string[] {
   ];
 }
 
-/** firewalld's zone ANY excludes the host itself, so the policy opens none of the host's ports. */
+/**
+ * The `firewall-cmd` options that create the policy for ranges. firewalld's zone ANY excludes the host
+ * itself, so the policy opens none of the host's ports.
+ */
 function policyCalls({ policy }: RangeSteps): readonly string[] {
   return [
     `--new-policy=${policy}`,

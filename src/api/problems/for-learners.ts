@@ -24,7 +24,7 @@ const OPEN_AREAS = [
   PEER_PROBLEMS,
   ROUTE_PROBLEMS,
 ];
-/** The problems of those areas that list foreign routes and addresses. */
+/** The problems of the open areas that learners still may not read, because they list foreign routes and addresses. */
 const EXCEPTIONS: readonly string[] = ['network-in-use', 'network-covered', 'range-in-use'];
 
 const withProblems = looseObject({ problems: array(parseProblem) });

@@ -5,7 +5,7 @@ import { type Step, stepText, stepTraits } from './recovery-steps.ts';
 /** What only one host's state has. */
 export interface OwnChanges {
   readonly name: string;
-  /** A list in words, which may be empty; null if the hosts could not compare their states. */
+  /** The changes as a list in words, which may be empty; null if the hosts could not compare their states. */
   readonly items: string | null;
   /** The tokens that are revoked there, and valid on the other host. */
   readonly revoked: readonly string[];

@@ -2,7 +2,10 @@
 import { shellWord } from '../../lib/text/shell-word.ts';
 import { define, defineForRaft } from './definition.ts';
 
-/** Names no count of entries, so that the text stays the same while the fault lasts. */
+/**
+ * The message for a full conntrack table. It omits the present count, so that it stays the same while the
+ * fault lasts.
+ */
 export function conntrackFull(host: string, limit: number): { text: string; fix: string } {
   return {
     text: `The conntrack table of ${host} is full (${limit} entries), so the kernel drops new connections.`,

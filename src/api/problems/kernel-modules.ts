@@ -2,7 +2,7 @@
 
 export const MODULES_PACKAGE = 'kernel-modules-extra';
 
-/** For a drop in iptables, before which no rule can accept replies alone. */
+/** The advice for a drop in iptables without its modules, where no rule can accept only the replies. */
 export const INSTALL_MODULES = `iptables cannot recognise replies without its kernel modules. Install them (on RHEL 10, the package ${MODULES_PACKAGE}), and restart the agent.`;
 
 export const BRIDGE_MODULE_SOURCE = `If modprobe does not find the module, install the package that has it (on RHEL 10, ${MODULES_PACKAGE}).`;

@@ -177,7 +177,10 @@ function apiAdvice(status: number | null): string {
   return 'Check that the API server is up, and that this node reaches that address. The Service address needs kube-proxy.';
 }
 
-/** `other` is empty if the Nodes announce no type. */
+/**
+ * The advice for a node whose backend differs from that of the other Nodes. `other` is empty if they announce
+ * no type.
+ */
 function backendAdvice(own: string, other: string): string {
   if (!SUPPORTED_BACKENDS.includes(other)) {
     const type = isUnsupportedBackend(other) ? other : 'udp';

@@ -43,13 +43,16 @@ export type ClaimKind = keyof typeof CLAIMS;
 /** The claims of a learner that may have changes which the voters have lost. */
 export const CLAIMS_OF_CHANGES: readonly ClaimKind[] = ['rollback', 'history', 'removal'];
 
-/** No other voter could reject the clone of an only voter. It keeps running, and the learner rejoins the original. */
+/**
+ * The advice for a possible clone of the only voter. No other voter could reject such a clone, so it keeps running,
+ * and the learner rejoins the original.
+ */
 const IF_CLONE = 'If this host is a clone and its original runs, run "tsflannel down --purge" here instead.';
 
 export interface LearnerClaim {
   readonly kind: ClaimKind;
   readonly names: readonly string[];
-  /** False if neither `rejoin` nor `member rm` can work now. */
+  /** Whether the cluster has a leader, which both `rejoin` and `member rm` need. */
   readonly hasLeader: boolean;
   readonly isOnlyVoter?: boolean;
   /** What a rejoin of these learners discards. */

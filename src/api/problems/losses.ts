@@ -5,7 +5,7 @@ import { list } from './definition.ts';
 /** What some hosts say that they have, and the host whose state is kept lacks. Nothing verifies it. */
 export interface Loss {
   readonly hosts: readonly string[];
-  /** Such as `network shop`, or `the other version of network shop`. */
+  /** The lost changes, such as `network shop` or `the other version of network shop`. */
   readonly items: readonly string[];
   /** The tokens that are revoked on those hosts, and valid on the kept one. */
   readonly revoked: readonly string[];
@@ -32,7 +32,7 @@ export const LOSSES_EXAMPLE: Losses = {
   losses: [{ hosts: ['web-1'], items: ['the other version of network shop'], revoked: [], removed: [] }],
 };
 
-/** Empty if nothing is lost. */
+/** The sentences that name the lost changes; empty if nothing is lost. */
 export function lossText({ kept, losses }: Losses, limits: LossLimits = IN_STATUS): string {
   if (losses.length === 0) return '';
 

@@ -4,7 +4,7 @@ import { openPort } from './closed-ports.ts';
 /** A member that could relay between two hosts, as one of the two sees it. */
 export interface RelayCandidate {
   readonly host: string;
-  /** `refuses`: it runs with --no-relay. `down`: no path to it works. */
+  /** Whether the member can relay. `refuses`: it runs with --no-relay. `down`: no path to it works. */
   readonly state: 'up' | 'down' | 'refuses';
 }
 
@@ -45,7 +45,7 @@ export function outgoingUdpBlocked(fault: NatFaults['outgoing-udp-blocked']): { 
   };
 }
 
-/** For an address to join. A cloud machine has only its private address on its interface. */
+/** The advice for a join address that is private. A cloud machine has only its private address on its interface. */
 export function privateAddress(address: string): string {
   return `${address} is a private address. A host that connects over the internet must join with the public address instead (for a cloud machine, see the provider's console).`;
 }

@@ -4,12 +4,12 @@
  */
 import { list } from './definition.ts';
 
-/** Moves all services of a Compose project that name no networks. */
+/** The compose.yaml line that moves all services which name no networks to `network`. */
 export function defaultNetworkLine(network: string): string {
   return `"networks: {default: {name: ${scalar(network)}, external: true}}"`;
 }
 
-/** Adds an external network to one Compose service, which keeps the networks with the keys `kept`. */
+/** The advice that adds an external network to one Compose service, which keeps the networks with the keys `kept`. */
 export function serviceNetworkLines(
   service: string,
   network: string,
@@ -19,13 +19,19 @@ export function serviceNetworkLines(
   return `${change}, and add "networks: {${scalar(network)}: {external: true}}" at the top level`;
 }
 
-/** The same for a network that compose.yaml has already. `kept` is null if the keys are not known. */
+/**
+ * The advice that adds a network which compose.yaml has already to one service. `kept` has the keys of the
+ * service's present networks; null if they are not known.
+ */
 export function serviceNetworkChange(service: string, key: string, kept: readonly string[] | null): string {
   if (kept !== null) return `give ${service} "networks: [${[...kept, key].map(scalar).join(', ')}]"`;
   return `add ${key} to the networks of ${service}${key === 'default' ? '' : ' (list default too if it has none yet)'}`;
 }
 
-/** For a spread project, in place of any advice to join a network. That could give clients a second database. */
+/**
+ * The advice for a spread project, in place of advice to join a network, which could give clients a second
+ * database.
+ */
 export const RESTORE_PLACEMENT =
   'In the project\'s directory, run its "tsflannel spread" line again, which restores .env and names any container to remove. Wherever Compose gets -f options, end them with "-f compose.spread.yaml".';
 

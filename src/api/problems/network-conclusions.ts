@@ -24,7 +24,10 @@ export const NETWORK_CAUSES = {
       `${from} is on ${inWords(source)} and ${ip} is on ${inWords(target)}. tsflannel drops packets between networks.`,
       'Put the two containers on a further network. For the commands, run this one again with their names.',
     ),
-  /** `others` are the hosts that have access, whose list the option would replace. `name` is null for an address. */
+  /**
+   * A client with host networking lacks host access. `others` are the hosts that have access, whose list the option
+   * would replace. `name` is null for an address.
+   */
   noHostAccess: (
     client: string,
     host: string,

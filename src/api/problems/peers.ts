@@ -60,7 +60,7 @@ const FAULTS: readonly PeerFault[] = [
   { kind: 'unexamined', host: 'db-1', reason: null },
 ];
 
-/** The tunnel to a peer fails its probes while the direct path is in use. */
+/** Declares the problem of a tunnel that fails its probes while the direct path is in use. */
 function spareTunnelDead(port: number) {
   return define({
     title: 'Fallback tunnel is down',

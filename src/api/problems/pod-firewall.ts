@@ -29,7 +29,7 @@ export interface BlockedDetour {
 }
 
 const MODULE_FILE = '/etc/modules-load.d/br_netfilter.conf';
-/** Sorts after 99-sysctl.conf, so that it overrides /etc/sysctl.conf at boot. */
+/** The advised sysctl file. It sorts after 99-sysctl.conf, so that it overrides /etc/sysctl.conf at boot. */
 const SYSCTL_FILE = '/etc/sysctl.d/99-tsflannel-pods.conf';
 
 export const POD_FIREWALL_PROBLEMS = {
@@ -126,7 +126,7 @@ function nftCommands({ place, bridge, range, exits }: BlockedPods): readonly str
   return matches.map((match) => `${nftPosition(place)} ${match} accept`);
 }
 
-/** Says "node" because the agent may run in a pod, where the commands would fail or not last. */
+/** The advice to run commands on the node, and not in the agent's pod, where they would fail or not last. */
 function runOnNode(commands: readonly string[]): string {
   return `As root on the node, run ${commands.map((command) => `"${command}"`).join(', ')}.`;
 }

@@ -1,7 +1,10 @@
 /** The problems of forwarded ports. */
 import { defineForRaft, list } from './definition.ts';
 
-/** For a port that lacks hosts of one role. After `recover` or `snapshot restore`, they may only have to join again. */
+/**
+ * The advice for a port without entry or target hosts. After `recover` or `snapshot restore`, they may only have to
+ * join again.
+ */
 export function otherHostsAdvice(port: string, mayRejoin: boolean): string {
   const name = `with "tsflannel port add ${port} --on HOST --to HOST", or remove the port with "tsflannel port rm ${port}".`;
   return mayRejoin ? `Join them again, name other hosts ${name}` : `Name other hosts ${name}`;

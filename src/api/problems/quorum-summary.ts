@@ -11,7 +11,7 @@ interface Step {
   readonly names: readonly string[];
 }
 
-/** `missing` has the names of the voters that are not responding. */
+/** The text and fix for a missing quorum. `missing` has the names of the voters that are not responding. */
 export function quorumSummary(missing: readonly string[], cluster: Cluster): Pick<Problem, 'text' | 'fix'> {
   const voters = plural(cluster.raft.voters ?? 0, 'voter');
   const { starts, needed, names } = quorumStep(missing, cluster);
@@ -48,7 +48,10 @@ function responding(missing: readonly string[], { raft }: Cluster): number {
   return Math.max(0, (raft.voters ?? 0) - missing.length);
 }
 
-/** Containers are said to be connected only if every path is up, and no other error may cut them off. */
+/**
+ * Says what the missing quorum means for containers. Containers are said to be connected only if every path
+ * is up, and no other error may cut them off.
+ */
 function effectOn({ peers, problems }: Cluster): string {
   const cutOff = problems.flatMap(({ code, peers = [] }) => (code === 'peer-down' ? peers : []));
   if (cutOff.length > 0) return `Containers cannot reach ${list(cutOff)}, and the cluster cannot be changed.`;

@@ -2,11 +2,14 @@
 import { shellWord } from '../../lib/text/shell-word.ts';
 import type { Traits } from '../status.ts';
 
-/** Follows every advice to recover. A learner's copy is unverified, and the host that recovers creates the new CA. */
+/**
+ * The warning that follows every advice to recover. A learner's copy is unverified, and the host that recovers
+ * creates the new CA.
+ */
 export const LEARNER_TAKES_OVER =
   'Recovering on a learner hands it the cluster, so choose only a host that you trust.';
 
-/** Completes a sentence such as "If the voters are lost, ". */
+/** The steps of a recovery, to complete a sentence such as "If the voters are lost, ". */
 export const RECOVERY_STEPS: string = `stop the agent on the most up-to-date intact host, run "tsflannel recover --force-new-cluster" there, and run the "tsflannel join" command that it prints on the other hosts. To compare hosts first, add --dry-run. ${LEARNER_TAKES_OVER}`;
 
 export const IF_VOTERS_ARE_LOST: string = `If most voters are permanently lost, reinstalled or damaged, ${RECOVERY_STEPS}`;

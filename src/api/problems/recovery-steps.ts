@@ -10,7 +10,7 @@ export interface Survivor {
 }
 
 export type Step =
-  /** `contact` is set if the host may know no member of the cluster that stays. */
+  /** The host rejoins. `contact` is set if it may know no member of the cluster that stays. */
   | { readonly kind: 'rejoin'; readonly host: string; readonly contact?: string }
   /** The host has missed a recovery. */
   | { readonly kind: 'join'; readonly host: string; readonly voter: string }

@@ -4,7 +4,7 @@ import type { Family } from '../../lib/net/ip.ts';
 import { andMore, commandWord, define, list, plural } from './definition.ts';
 import { isKubernetes, MOVE_RANGE } from './runtime-terms.ts';
 
-/** `destinations` may be empty: `status` only counts routes, and `doctor` names them. */
+/** Example facts. `destinations` may be empty: `status` only counts routes, and `doctor` names them. */
 const ROUTES = { count: 1, desired: 4, destinations: ['10.5.2.0/24'] as readonly string[] };
 
 const DIVERTED_TRAFFIC = {
@@ -23,7 +23,7 @@ export type RuleRemedy =
 export interface ForeignRule {
   readonly family: Family;
   readonly priority: number;
-  /** Null if the rule drops the packets. */
+  /** The table that the rule looks up; null if it drops the packets. */
   readonly table: number | null;
   readonly traffic: DivertedTraffic;
   readonly remedy: RuleRemedy;
@@ -32,10 +32,10 @@ export interface ForeignRule {
 export interface RouteIntoCluster {
   readonly dst: string;
   readonly iface: string;
-  /** Null for the main table. */
+  /** The route's table; null for the main table. */
   readonly table: number | null;
   readonly owner: string;
-  /** The members, and the other destinations, that the route takes away. */
+  /** The members, and the other destinations, that the route makes unreachable. */
   readonly hosts: readonly string[];
   readonly others: readonly string[];
 }

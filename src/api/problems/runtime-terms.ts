@@ -28,8 +28,9 @@ export const DOCKER_TERMS: RuntimeTerms = {
 };
 
 /**
- * With `--kube-subnet-mgr` the agent is a pod: its settings are in a ConfigMap, and it has no systemd, no Raft cluster and
- * no access to the node's /etc. These terms have no commands, so advice that uses a runtime's needs a variant to compile.
+ * The terms for Kubernetes. With `--kube-subnet-mgr` the agent is a pod: its settings are in a ConfigMap, and it has no
+ * systemd, no Raft cluster and no access to the node's /etc. These terms have no commands, so advice that uses a
+ * runtime's needs a variant to compile.
  */
 interface KubernetesTerms {
   readonly name: 'Kubernetes';

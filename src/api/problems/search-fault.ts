@@ -1,4 +1,7 @@
-/** A search domain in which the upstream resolver does not deny a short name, as `status` and `why` describe it. */
+/**
+ * A search domain in which the upstream resolver does not return NXDOMAIN for a short name, as `status` and `why`
+ * describe it.
+ */
 import { DOMAIN } from '../../config/domain.ts';
 
 export const SEARCH_FAULT_CAUSES = ['empty', 'failing', 'unreachable'] as const;
@@ -21,7 +24,7 @@ export function searchFaultText({ domain, cause }: SearchFault): string {
   }
 }
 
-/** `containers` is a name, or words that stand for several. */
+/** The advice for a search fault. `containers` is a name, or words that stand for several. */
 export function searchFaultFix(containers: string): string {
   return `Recreate ${containers} with --dns-search=. (dns_search: . in Compose), or use names that end in .${DOMAIN}.`;
 }

@@ -18,7 +18,10 @@ export const SENDER_CAUSES = {
       `${sidecar} has no network. It uses that of ${owner} (network_mode), and has stayed in the namespace that ${owner} had before a restart.`,
       `Run "docker restart ${commandWord(sidecar, 'CONTAINER')}" on its host.`,
     ),
-  /** `owner` has the client's network namespace, and is usually the client itself. */
+  /**
+   * The client has lost its route or its interfaces. `owner` has the client's network namespace, and is
+   * usually the client itself.
+   */
   lostRoute: (client: string, owner: string, ip: string | null): Conclusion =>
     cause(
       'no-route-here',
@@ -58,7 +61,7 @@ export const SENDER_INCONCLUSIVE = {
       `${name} has no IPv${tested} address, and a name is tested with only one family.`,
       'Give its address.',
     ),
-  /** Without `server`, the queries may take a VPN. */
+  /** The client's DNS queries bypass tsflannel: they go to `server`, or without one perhaps through a VPN. */
   ownResolver: (client: string, name: string, server: string | undefined): Conclusion =>
     unknown(
       server === undefined
