@@ -1,6 +1,6 @@
 /**
  * Runs a firewall tool without a shell, in the C locale, with limits on time and output. A failure becomes a
- * TsflannelError that names the tool, what it said and what to do.
+ * TsflannelError that names the tool, its error output and what to do.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -113,7 +113,10 @@ export function isCrash(error: unknown): boolean {
   return error instanceof TsflannelError && error.refusal.variant === 'nft-crashed';
 }
 
-/** Prints the first line of each table. For `list tables`, nft 1.0 fetches all rules and set elements of the host. */
+/**
+ * The command that prints the first line of each table. For `list tables`, nft 1.0 fetches all rules and set elements
+ * of the host.
+ */
 export const LIST_TABLES: readonly string[] = ['nft', 'list', 'flowtables'];
 
 /** The family and name of each table, as in `ip filter`. */
@@ -143,7 +146,10 @@ function notRun(tool: string, cause: unknown): TsflannelError {
   return new TsflannelError(userError('firewall-tool-missing', EXIT.failed, text, fix), { cause });
 }
 
-/** Names the known causes: a rule that iptables-nft cannot print, and a set that nft 1.1.2 or later has created. */
+/**
+ * The error for a tool that a signal has killed. It names the known causes: a rule that iptables-nft cannot print,
+ * and a set that nft 1.1.2 or later has created.
+ */
 function crashed(tool: string, signal: string): TsflannelError {
   if (signal === 'SIGSEGV' && /^ip6?tables(-nft)?(-save)?$/.test(basename(tool)))
     return failed(

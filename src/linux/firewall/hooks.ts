@@ -15,7 +15,7 @@ import {
   UNMARKED_BUT_ACCEPTED,
 } from './marks.ts';
 
-/** A stage reads first, then clears, then sets. */
+/** The marks that a stage uses. It reads first, then clears, then sets. */
 export interface MarkUse {
   readonly reads?: readonly Mark[];
   readonly clears?: readonly Mark[];
@@ -35,7 +35,7 @@ declare const IS_ON_THE_MAP: unique symbol;
 /** Where a base chain runs. Only this file can create one. */
 export interface Stage extends Place {
   readonly hook: HookName;
-  /** `ip` stands for `ip6` and `inet` too. */
+  /** The family of its tables. `ip` stands for `ip6` and `inet` too. */
   readonly family: 'ip' | 'bridge' | 'arp';
   readonly [IS_ON_THE_MAP]: true;
 }
@@ -177,11 +177,11 @@ export const ARP_INPUT = stages('arp', 'input', {
   proxyArp: { priority: 0 },
 });
 
-/** What uses our marks apart from our nftables chains. */
+/** The users of tsflannel's marks outside its nftables chains. */
 export const OUTSIDE = {
-  /** The agent's own, before OUTPUT. */
+  /** The agent's own sockets, before OUTPUT. */
   sockets: { sets: [MARKS.agentDns, ...PROBES] },
-  /** After PREROUTING and after OUTPUT. The kernel's reply to a probe inherits its mark. */
+  /** The routing rules, after PREROUTING and after OUTPUT. The kernel's reply to a probe inherits its mark. */
   routingRules: { reads: [MARKS.transitReply, MARKS.sourceRouted, ...PROBES] },
   /** Docker's nftables backend, or our chain in iptables, after the stages of FORWARD. */
   docker: { reads: [MARKS.dockerAccepts, MARKS.sameNetwork] },

@@ -1,6 +1,6 @@
 /** The names of kube-proxy's rules, which grow with a cluster's Services and change with each endpoint. Pure. */
 
-/** Its table in the nftables mode. */
+/** kube-proxy's table in its nftables mode. */
 export const KUBE_PROXY_TABLE = 'kube-proxy';
 /** In the iptables mode, this chain of the table `nat` has a rule for each Service, and leads to all their other chains. */
 export const SERVICES_CHAIN = 'KUBE-SERVICES';

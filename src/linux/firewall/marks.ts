@@ -33,11 +33,11 @@ function whole(value: number, on: Packets, meaning: string): DeclaredMark {
 }
 
 export const MARKS = {
-  /** The first of 4,096. The entry's slot is added, and the sum is also the number of its routing table. */
+  /** The first of 4,096 marks. The entry host's slot is added, and the sum is also the number of its routing table. */
   transitReply: whole(0x0200_0000, 'transit', 'replies to the entry host of a forwarded port'),
-  /** An inner packet inherits it from the outer one. No host has the slot 0, so it selects no table. */
+  /** An inner packet inherits this mark from the outer one. No host has the slot 0, so it selects no table. */
   transitChecked: whole(0x0200_0000, 'transit', 'checked packets from the transit tunnel'),
-  /** The first of 255, one for each routing table that a source address of an entry has. */
+  /** The first of 255 marks, one for each routing table that a source address of an entry host has. */
   sourceRouted: whole(
     0x0200_1000,
     'transit',
@@ -59,18 +59,21 @@ export const MARKS = {
   agentDns: whole(0x3000_0000, 'dns', "the agent's DNS packets"),
   takenQuery: whole(0x3000_0001, 'dns', "the host's DNS queries that the agent takes"),
   excepted: bit(ACCEPT_BIT, 'containers', "permitted by a project's egress exception"),
-  /** The value that we advise. Docker may be configured with any other, which is then set instead. */
+  /** The mark that tsflannel advises for Docker. Docker may be configured with any other, which is then set instead. */
   dockerAccepts: bit(ACCEPT_BIT, 'containers', "accepted by Docker's nftables backend"),
   permitted: bit(ACCEPT_BIT, 'containers', 'permitted by a policy'),
   sameNetwork: bit(ACCEPT_BIT, 'containers', 'within a named network'),
-  /** The kernel's tunnel packets inherit these two from their inner packets. An unprivileged user can set no mark. */
+  /**
+   * The kernel's tunnel packets inherit these two marks from their inner packets. An unprivileged user can set no
+   * mark.
+   */
   userTraffic: whole(ACCEPT_BIT, 'host programs', 'from unprivileged programs to the shared network'),
   transitDeparture: whole(ACCEPT_BIT, 'transit', 'entering the transit tunnel'),
 } as const satisfies Record<string, DeclaredMark>;
 
-/** What a stage reads that leaves packets with any mark alone. */
+/** No mark at all. A stage reads this if it acts only on unmarked packets. */
 export const UNMARKED: Mark = { value: 0, mask: ALL_BITS };
-/** The same, for a stage that sees the packets of named networks. */
+/** No mark apart from the accept bit. Like `UNMARKED`, for a stage that sees the packets of named networks. */
 export const UNMARKED_BUT_ACCEPTED: Mark = { value: 0, mask: ~ACCEPT_BIT >>> 0 };
 
 /** Whatever mark a tunnel's packet has from its inner packet. */

@@ -9,7 +9,10 @@ import * as libc from '../syscalls/libc.ts';
 
 const O_CLOEXEC = 0o2000000;
 
-/** To be disposed of once the tool has started, which closes this process's copy of the tool's end. */
+/**
+ * A pipe to or from a tool. Dispose of it once the tool has started, which closes this process's copy of the
+ * tool's end.
+ */
 export interface ToolPipe extends Disposable {
   readonly toolEnd: number;
   readonly ownEnd: Socket;

@@ -12,7 +12,7 @@ import { FLANNEL_NAT_CHAIN, IPTABLES, type IptablesLack, incompatibleTables } fr
 import { REBUILT_NOTE } from './restored-tables.ts';
 
 export interface SavedIptables {
-  /** The output of iptables-save; empty without the program. */
+  /** The output of iptables-save; empty if iptables is not installed. */
   readonly text: string;
   readonly lacks: IptablesLack | null;
   /** The tables that iptables cannot read and that need nothing from it, so nft's listing stands for them. */
@@ -28,10 +28,16 @@ const USERS = [
 
 /** An empty table `filter` of iptables-legacy is smaller than this in both families. */
 const EMPTY_LEGACY_BYTES_MAX = 1_024;
-/** What iptables 1.8.9 and later print, and what ip6tables and older versions print. */
+/**
+ * Matches the error for a missing kernel extension: that of iptables 1.8.9 and later, or of ip6tables and
+ * older versions.
+ */
 const NO_EXTENSION = /conntrack revision \d+ not supported|Couldn't load match/;
 
-/** Throws TsflannelError if the tool fails, or if it is missing although this host has rules that need it. */
+/**
+ * Runs iptables-save, and finds out what the host lacks of iptables. Throws TsflannelError if the tool fails,
+ * or if it is missing although this host has rules that need it.
+ */
 export async function saveIptables(
   run: Exec,
   family: Family,
@@ -60,7 +66,10 @@ async function saveIfInstalled(run: Exec, family: Family): Promise<string | null
   }
 }
 
-/** Any failure but the kernel's own refusal throws TsflannelError, so that it moves no rule either way. */
+/**
+ * Whether the kernel lacks iptables' conntrack extension. Any failure other than the kernel's refusal throws
+ * TsflannelError, so that a failed check moves no rule into or out of iptables.
+ */
 async function lacksModules(run: Exec, family: Family, saved: string): Promise<boolean> {
   // A rebuilt table spells native rules in the same way.
   if (saved.includes(' -m conntrack ') && !saved.includes(REBUILT_NOTE)) return false;
@@ -102,14 +111,17 @@ function userOf(chains: readonly ChainName[]): string | undefined {
   return USERS.find(({ chain }) => names.some((name) => chain.test(name)))?.name;
 }
 
-/** nft cannot show such rules, so nothing is known of what they drop. */
+/** Whether iptables-legacy has rules in `filter`. nft cannot show them, so nothing is known of what they drop. */
 function hasLegacyRules(index: Pick<TableIndex, 'legacyTables'>, family: Family): boolean {
   return index
     .legacyTables(family)
     .some(({ name, bytes }) => name === 'filter' && bytes > EMPTY_LEGACY_BYTES_MAX);
 }
 
-/** Docker's snap brings its own copy of iptables, and `apt autoremove` may take the host's away. */
+/**
+ * The error for a host that has iptables rules, but not the program. Docker's snap brings its own copy of
+ * iptables, and `apt autoremove` may take the host's away.
+ */
 function stillNeeded(family: Family, user: string): TsflannelError {
   return TsflannelError.of(
     'firewall-tool-missing',

@@ -22,7 +22,10 @@ export type IptablesLack = 'program' | 'modules' | 'table';
 /** The only chain of `nat` that tsflannel repairs and removes, and so has to see even without a jump to it. */
 export const FLANNEL_NAT_CHAIN = 'FLANNEL-POSTRTG';
 
-/** With this error iptables-nft stops at some native rules, such as one that sets a mark or tests a MAC address. */
+/**
+ * Matches the error with which iptables-nft stops at some native rules, such as one that sets a mark or tests a
+ * MAC.
+ */
 export const UNPARSED_RULE: RegExp = /Parsing nftables rule failed/;
 
 /** A chain is edited if it has this many rules for each edit. Shorter chains are rewritten, which costs no more. */

@@ -5,9 +5,9 @@
  */
 import { asPrefix } from './iptables-text.ts';
 
-/** No chain has this name, so the verdict counts as unknown. */
+/** The target for a verdict that cannot be translated. No chain has this name, so the verdict counts as unknown. */
 export const UNKNOWN_TARGET = '-j (nft)';
-/** In the order in which iptables-save prints them. */
+/** The connection states, in the order in which iptables-save prints them. */
 const STATES = ['invalid', 'new', 'related', 'established', 'untracked'];
 const ADDRESS = '[\\da-f:][\\da-f.:/]+';
 
@@ -18,12 +18,12 @@ const PASSES_ON = / (log|notrack|set)( |$)/;
 const DECIDES = / (vmap|queue|jump|goto|xt target)( |$)/;
 
 interface Match {
-  /** Has the groups `not` and `value`, and may have `protocol`. */
+  /** Matches nft's spelling. It has the groups `not` and `value`, and may have `protocol`. */
   readonly pattern: RegExp;
   readonly spell: (not: string, value: string, protocol: string) => string;
 }
 
-/** In the order in which iptables-save prints them. */
+/** The conditions that can be translated, in the order in which iptables-save prints them. */
 const MATCHES: readonly Match[] = [
   match('ip6? saddr', ADDRESS, (not, address) => `${not}-s ${asPrefix(address)}`),
   match('ip6? daddr', ADDRESS, (not, address) => `${not}-d ${asPrefix(address)}`),

@@ -11,18 +11,30 @@ import { FAMILY_WORDS, terseListing } from '../nft/nft-text.ts';
 import { incompatibleTables, transaction } from './iptables-text.ts';
 import { asIptablesRule } from './native-rule.ts';
 
-/** Precedes a rebuilt table, some of whose rules may be native although they look like those of iptables. */
+/**
+ * The line that precedes a rebuilt table, some of whose rules may be native although they look like those of
+ * iptables.
+ */
 export const REBUILT_NOTE = "# Rebuilt from nft's listing";
 
-/** `filter` is first, because its chains decide for the others. Native rules in `nat` are read from nft. */
+/**
+ * The tables that may be rebuilt. `filter` is first, because its chains decide for the others. Native rules
+ * in `nat` are read from nft.
+ */
 const TABLES = ['filter', 'raw', 'mangle', 'security'];
-/** Each chain takes a process. A table with more stays unreadable. */
+/** The most chains of a table that is rebuilt, because each takes a process. A table with more stays unreadable. */
 const CHAINS_MAX = 256;
 const PLAIN_NAME = /^\w[\w.-]*$/;
-/** On a host without such a chain the tables are the administrator's native ones, and get no iptables rule. */
+/**
+ * Matches a chain that shows that the host uses iptables. Without one, the tables are the administrator's
+ * native ones, and get no iptables rule.
+ */
 const CHAIN_OF_IPTABLES = /^:(TSFLANNEL-|DOCKER )/m;
 
-/** Completes `saved`, which `${tool}-save` has printed. A table that cannot be rebuilt stays incompatible. */
+/**
+ * Adds the rebuilt tables to `saved`, the output of `${tool}-save`. A table that cannot be rebuilt stays
+ * incompatible.
+ */
 export async function withRestoredTables(
   run: Exec,
   family: Family,
@@ -46,7 +58,7 @@ export async function withRestoredTables(
   return completed;
 }
 
-/** Empty unless nft shows every rule of the table. */
+/** The chains of a table as nft lists them; none unless nft shows every rule. */
 async function listChains(run: Exec, table: string): Promise<readonly NftChain[]> {
   try {
     const { code, stdout } = await run(['nft', '--terse', terseListing(table)]);

@@ -10,7 +10,10 @@ import { isLarge, type TableIndex } from '../table-index.ts';
 import { FLANNEL_NAT_CHAIN, IPTABLES, transaction, UNPARSED_RULE } from './iptables-text.ts';
 
 const NAT_HOOKS = ['PREROUTING', 'INPUT', 'OUTPUT', 'POSTROUTING'];
-/** A jump is the end of its rule. So are these targets, which need no option. */
+/**
+ * Matches the chain to which a rule jumps, and also the targets in `TARGET`, which need no option and so end
+ * a rule too.
+ */
 const JUMP = /(?<= -[jg] )[^\s"]+$/gm;
 const TARGET = /^(ACCEPT|DROP|RETURN|MASQUERADE|REDIRECT|LOG|NFLOG|TRACE|FULLCONENAT)$/;
 
@@ -19,14 +22,20 @@ export class SelectiveIptables {
   readonly #index: TableIndex;
   readonly #isSkipped: (chain: string) => boolean;
 
-  /** The chains that `isSkipped` names seem empty. Those that no packet reaches otherwise are left out, except flannel's. */
+  /**
+   * The chains for which `isSkipped` is true are listed as empty. Chains that packets reach only through them, or not
+   * at all, are left out, except flannel's.
+   */
   constructor(run: Exec, index: TableIndex, isSkipped: (chain: string) => boolean) {
     this.#run = run;
     this.#index = index;
     this.#isSkipped = isSkipped;
   }
 
-  /** `suffix` names a variant, or is empty. Null if iptables-save itself has to run. */
+  /**
+   * The rules in the format of iptables-save; null if iptables-save itself has to run. `suffix` is `-nft`,
+   * `-legacy` or empty.
+   */
   async save(family: Family, suffix: string): Promise<string | null> {
     const legacy = this.#index.legacyTables(family);
     const nft = nftTablesOf(this.#index, family);
@@ -45,7 +54,10 @@ export class SelectiveIptables {
     }
   }
 
-  /** For an iptables-nft whose iptables-save has stopped at a rule. That rule's table counts as incompatible. */
+  /**
+   * Lists the tables one by one, for an iptables-nft whose iptables-save has stopped at a rule. That rule's
+   * table counts as incompatible.
+   */
   async saveParsedTables(family: Family, tool: string): Promise<string> {
     let saved = '';
     for (const { name } of nftTablesOf(this.#index, family)) saved += await this.#listTable(tool, name);
@@ -58,7 +70,7 @@ export class SelectiveIptables {
     return await this.#listTable(tool, name);
   }
 
-  /** Even with `-t`, iptables-nft-save fetches the rules of all tables. */
+  /** Lists one table with `iptables -S`, because iptables-nft-save fetches the rules of all tables even with `-t`. */
   async #listTable(tool: string, name: string): Promise<string> {
     const command = [tool, '-t', name, '-S'];
     const result = await this.#run(command);
@@ -67,7 +79,10 @@ export class SelectiveIptables {
     return asSaved(name, await output(async () => result, command));
   }
 
-  /** Follows the jumps from the built-in chains. iptables-restore lists all chains of a level at once, and changes nothing. */
+  /**
+   * Lists `nat` by following the jumps from the built-in chains. iptables-restore lists all chains of a level at once,
+   * and changes nothing.
+   */
   async #listNat(tool: string): Promise<string> {
     const seen = new Set(NAT_HOOKS);
     let listing = '';
@@ -99,7 +114,7 @@ export function nftTablesOf(index: TableIndex, family: Family): readonly TableIn
     .filter((table) => table.family === NFPROTO[family] && IPTABLES_TABLES.includes(table.name));
 }
 
-/** `-nft` or `-legacy`. */
+/** The variant of an iptables program: `-nft` or `-legacy`. */
 export async function variantOf(run: Exec, tool: string): Promise<string> {
   const [suffix] = /-(nft|legacy)$/.exec(tool) ?? [];
   return suffix ?? ((await output(run, [tool, '--version'])).includes('nf_tables') ? '-nft' : '-legacy');
@@ -117,7 +132,7 @@ export async function listNatChain(run: Exec, tool: string, chain: string): Prom
   }
 }
 
-/** Translates the output of `iptables -S`. */
+/** Translates the output of `iptables -S` into the format of iptables-save. */
 function asSaved(table: string, listing: string): string {
   return `*${table}\n${listing.replace(/^-P /gm, ':').replace(/^-N (\S+)/gm, ':$1 -')}COMMIT\n`;
 }

@@ -8,10 +8,13 @@ import { type Exec, output, runNft } from '../exec.ts';
 import { FAMILY_WORDS, terseListing } from '../nft/nft-text.ts';
 import { asIptablesRule } from './native-rule.ts';
 
-/** nft's translation has no comment. */
+/** Matches a rule's comment, which the translation of nft's listing lacks. */
 const COMMENT = / -m comment --comment ("[^"]*"|\S+)/;
 
-/** Carries out those deletions in one table's input for iptables-restore, and returns the rest. Throws TsflannelError. */
+/**
+ * Carries out the deletions from unparsable chains in one table's input for iptables-restore, and returns the rest.
+ * Throws TsflannelError.
+ */
 export async function deleteFromUnparsedChains(
   run: Exec,
   family: Family,

@@ -46,7 +46,10 @@ export function howUnlisted(line: string): string | undefined {
   return /^nft (crashes|fails) on the table /.exec(line)?.[1];
 }
 
-/** Returns every rule, because a verdict drawn from a part of a chain may be wrong. exec.ts bounds the text. */
+/**
+ * Parses a listing. It returns every rule, because a verdict drawn from a part of a chain may be wrong. exec.ts
+ * bounds the text.
+ */
 export function parseNftListing(text: string): NftListing {
   const chains: NftChain[] = [];
   const unreadable: string[] = [];
@@ -77,7 +80,7 @@ export function isOfIptables({ family, table, hook, name }: NftChain): boolean {
   return isIptablesTable(family, table) && hook !== null && IPTABLES_CHAINS.includes(name);
 }
 
-/** An administrator's `inet filter` only has the same name. */
+/** Whether a table has a family and name that iptables uses. An administrator's `inet filter` only shares the name. */
 export function isIptablesTable(family: string, name: string): boolean {
   return (family === 'ip' || family === 'ip6') && IPTABLES_TABLES.includes(name);
 }

@@ -83,7 +83,7 @@ function onlyGrows({ before, after }: Matched<Chain>['kept'][number]): boolean {
   return before.rules.every((rule, at) => rule === after.rules[at]);
 }
 
-/** Such a set limits how long the rules apply. Only replacing the table starts it again. */
+/** Whether a set's timeout limits how long the rules apply. Only replacing the table starts it again. */
 function isCountdown(set: NamedSet): boolean {
   return hasFlag(set, 'timeout') && !hasFlag(set, 'dynamic');
 }
@@ -112,7 +112,7 @@ function elementCommand(start: string, set: NamedSet, other: NamedSet): readonly
   return elements.length === 0 ? [] : [`${start} ${set.name} { ${elements.join(', ')} }`];
 }
 
-/** A map may refer to chains, so they go last. */
+/** The commands that delete sets and chains. A map may refer to chains, so the chains go last. */
 function deletions(table: string, sets: readonly NamedSet[], chains: readonly Chain[]): readonly string[] {
   return [
     ...sets.map(({ name }) => `delete set ${table} ${name}`),

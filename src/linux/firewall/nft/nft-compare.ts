@@ -33,7 +33,9 @@ export function hooksOf({ frame }: Listing): readonly string[] {
   return frame.match(/(?<=^\t\t)type \w+ hook .*/gm)?.sort() ?? [];
 }
 
-/** Like `hasObjectsOf`, and each chain has its policy and as many rules, and each set as many elements, as described. */
+/**
+ * Whether a listing has the described sets and chains, with the described policies and numbers of rules and elements.
+ */
 export function hasShapeOf(listing: Listing, table: Table): boolean {
   if (!hasObjectsOf(listing, table)) return false;
   const { frame, elements } = listing;
@@ -65,7 +67,7 @@ export function spelledAlike(listing: Listing, name: string, table: Table): bool
   );
 }
 
-/** nft lists sets and chains in the order of their creation, which depends on the table's history. */
+/** The sets and chains of a listing, normalised and sorted, because nft lists them in the order of their creation. */
 function blocksOf({ frame }: Listing): readonly string[] {
   return frame
     .split(/^(?=\t\w|\})/m)

@@ -27,7 +27,7 @@ export function isOwnTable(name: string): name is TableName {
   return (TABLE_NAMES as readonly string[]).includes(name);
 }
 
-/** How the name of an empty table begins that lasts for one run of nft (scoped-writes.ts). */
+/** The name prefix of the empty table that lasts for one run of nft (scoped-writes.ts). */
 export const SCOPE_TABLE = 'tsflannel-scope';
 
 /** The tables that follow containers. The host's other rules do not depend on them. */
@@ -77,8 +77,9 @@ export interface NamedSet {
    */
   readonly declaration: readonly string[];
   /**
-   * One entry for each element. A set with the flag `dynamic` or `timeout` changes by itself: it starts with these elements
-   * whenever its table is written whole, and its content is never compared. A `SetUnion` is compared only in its changed parts.
+   * The set's elements. A set with the flag `dynamic` or `timeout` changes by itself: it starts with these elements
+   * whenever its table is written whole, and its content is never compared. A `SetUnion` is compared only in its
+   * changed parts.
    */
   readonly elements: Iterable<string>;
   /** Set if the elements that packets have added are copied into a table that replaces this set's table. */
@@ -89,7 +90,7 @@ export interface Chain {
   readonly name: ObjectName;
   /** Where the kernel runs a base chain, whose policy is accept. Left out for a chain that rules jump to. */
   readonly base?: Stage;
-  /** One entry for each rule. None may have an anonymous map, on which an older nft of another program would crash. */
+  /** The chain's rules. None may have an anonymous map, on which an older nft of another program would crash. */
   readonly rules: readonly string[];
 }
 

@@ -17,7 +17,10 @@ import { openPipe } from '../pipes.ts';
 const END = 'end-of-answer';
 /** nft's error message for `END`. A newer nft, such as 1.1.7, says on a line of its own what it expected. */
 const END_COMPLAINT = /Error: .*\n(?:(?!.*Error: ).*\n)*end-of-answer\n *\^+\n$/;
-/** An nft that was built with GNU readline prints this even into a pipe, and echoes its input. It cannot serve a session. */
+/**
+ * The prompt that an nft with GNU readline prints even into a pipe. Such an nft echoes its input, and cannot serve a
+ * session.
+ */
 const PROMPT = 'nft> ';
 const LIST_TABLES_LINE = LIST_TABLES.slice(1).join(' ');
 const TIMEOUT_MS = 5_000;

@@ -33,7 +33,10 @@ type Watch = TableWatch & Pick<RulesetWatch, 'generation' | 'onChange'>;
 
 /** How often the tables are read back although no event suggests a change to them, provided that any rule has changed. */
 const CHECK_MS = 5 * 60_000;
-/** So many elements, and their events, fit into a socket's buffer also in a user namespace. */
+/**
+ * The most deletions in one transaction. They and their events fit into a socket's buffer, also in a user
+ * namespace.
+ */
 const DELETIONS_MAX = 1_024;
 
 /** A feature's hold on the tables of one name. Its failures affect no other claim. */
@@ -99,7 +102,7 @@ export class NftTables {
     return this.#repairs.contested;
   }
 
-  /** Whether one of those is under constant repair. */
+  /** Whether one of the contested tables is under constant repair. */
   get isConstantlyRepaired(): boolean {
     return this.#repairs.isConstant;
   }

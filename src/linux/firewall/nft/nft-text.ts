@@ -16,8 +16,8 @@ export const FAMILY_WORDS = {
 } as const;
 
 /**
- * This goes before a match such as `tcp flags` in an IPv4 rule that most packets meet. The kernel reads the header's field
- * inline, whereas nft would otherwise have it call a function for the protocol. nft does not list it.
+ * The match that goes before one such as `tcp flags` in an IPv4 rule that most packets meet. The kernel reads the
+ * header's field inline, whereas nft would otherwise have it call a function for the protocol. nft does not list it.
  */
 export const IPV4_TCP = 'ip protocol tcp';
 
@@ -43,8 +43,8 @@ export function emptyScope(name: string): string {
 }
 
 /**
- * Lists a table, such as `ip filter`, or one of its chains, for `nft --terse`. nft 1.0.6 would still fetch the elements of its sets, unless it also
- * lists a ruleset. That of another family prints nothing here.
+ * The command that lists a table, such as `ip filter`, or one of its chains, for `nft --terse`. nft 1.0.6 would still
+ * fetch the elements of its sets, unless it also lists a ruleset. That of another family prints nothing here.
  */
 export function terseListing(table: string, chain?: string): string {
   const object = chain === undefined ? `table ${table}` : `chain ${table} ${chain}`;
@@ -137,8 +137,9 @@ export function hashedDnat(name: ObjectName, key: string, addresses: readonly Ip
 }
 
 /**
- * nft 1.1.7 reverses the bytes of a named map's integer keys. With both orders, every version writes the same map. No packet
- * matches the spare key: it is at least 65,536, which is more than a map has addresses.
+ * A map key in both byte orders. nft 1.1.7 reverses the bytes of a named map's integer keys. With both orders, every
+ * version writes the same map. No packet matches the spare key: it is at least 65,536, which is more than a map has
+ * addresses.
  */
 function inBothByteOrders(index: number): readonly number[] {
   if (index === 0) return [0];

@@ -8,11 +8,17 @@ import { plainType, portable } from './nft-text.ts';
 
 const WITH_TYPEOF = /(?<=^\t\t)typeof .* : verdict$/gm;
 const WITH_TYPE = /(?<=^\t\t)type (?:(?:ifname|ipv[46]_addr) [.:] )+verdict$/gm;
-/** Distributions still patch later versions, which may then record `type` as 1.1.2 does. */
+/**
+ * Matches the versions that need this. Distributions still patch later ones, which may then record `type` as
+ * 1.1.2 does.
+ */
 const OLD_VERSION = /^nftables v1\.0\.[0-8]\b/;
 
 export function withOldVerdictMaps(run: Exec): Exec {
-  /** Asks each time, because nft may be upgraded under a running agent. Maps are seldom declared or listed. */
+  /**
+   * Rewrites the matching lines if nft is old. It checks the version each time, because nft may be upgraded
+   * under a running agent. Maps are seldom declared or listed.
+   */
   async function translate(
     text: string,
     pattern: RegExp,

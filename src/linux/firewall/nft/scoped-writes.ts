@@ -44,7 +44,7 @@ async function runScoped(run: Exec, script: string): Promise<ExecResult> {
   return { code: 0, stdout: '', stderr: '' };
 }
 
-/** To delete or replace tables, nft has to read none. */
+/** The ending that limits nft to the table that a script edits. To delete or replace tables, nft has to read none. */
 function scopeOf(script: string): string {
   const [edited] = editedTables(script);
   return edited === undefined

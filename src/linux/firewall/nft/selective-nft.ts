@@ -8,7 +8,10 @@ import { unlistedTable } from './nft-chains.ts';
 import { TABLE_FAMILIES } from './nft-description.ts';
 import { terseListing } from './nft-text.ts';
 
-/** nft parses its arguments as a script, so a table's name with other characters, such as ";", could run as a command. */
+/**
+ * Matches the table names that are safe to pass. nft parses its arguments as a script, so a name with ";" could run a
+ * command.
+ */
 const PLAIN_NAME = /^[a-z_][\w./-]*$/i;
 const NATIVE_BASE_CHAIN =
   /^\tchain (?!(PREROUTING|INPUT|OUTPUT|POSTROUTING) ).*\n(\t\tcomment .*\n)?\t\ttype /m;
@@ -27,7 +30,7 @@ export class SelectiveNft {
     this.#isSkipped = isSkipped;
   }
 
-  /** Throws TsflannelError. */
+  /** Lists the ruleset, table by table if one is too large or crashes nft. Throws TsflannelError. */
   async listRuleset(): Promise<string> {
     const tables = this.#tables();
     try {
@@ -41,7 +44,7 @@ export class SelectiveNft {
     return listing;
   }
 
-  /** Null if there is no such table. Throws TsflannelError. */
+  /** Lists one table; null if there is no such table. Throws TsflannelError. */
   async listTable(family: string, name: string): Promise<string | null> {
     const table = this.#tables().find((each) => titleOf(each) === `${family} ${name}`);
     return table === undefined ? null : await this.#list(table);

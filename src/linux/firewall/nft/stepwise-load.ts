@@ -17,10 +17,10 @@ import {
 } from './nft-description.ts';
 import { dropTable, tableText } from './nft-text.ts';
 
-/** Each piece fits into a transaction. */
+/** The size of the pieces into which a table is split. Each piece fits into a transaction. */
 const ELEMENTS_PER_PIECE = 64;
 const RULES_PER_PIECE = 4;
-/** A transaction that turns out too long is halved. */
+/** How many pieces a transaction starts with. One that turns out too long is halved. */
 const PIECES_PER_TRANSACTION = 128;
 
 export interface StepwiseLoad {
@@ -32,7 +32,7 @@ export interface StepwiseLoad {
   readonly isInUse: boolean;
 }
 
-/** Throws TsflannelError. */
+/** Replaces the present tables with those of `load`, in steps. Throws TsflannelError. */
 export async function loadStepwise(exec: Exec, load: StepwiseLoad): Promise<void> {
   const { name, isInUse } = load;
   if (isInUse) await switchOver(exec, load, name, spareName(name));
@@ -66,7 +66,7 @@ async function fill(exec: Exec, name: string, table: Table): Promise<void> {
   }
 }
 
-/** All but `lastPiece`, in an order in which nothing is used before it exists. */
+/** The pieces of a table except `lastPiece`, in an order in which nothing is used before it exists. */
 function piecesOf({ family, sets, chains }: Table): readonly Table[] {
   const pieces: Table[] = [];
   const regular = chains.filter(({ base }) => base === undefined);
@@ -92,7 +92,7 @@ function lastPiece({ family, sets, chains }: Table): Table {
   };
 }
 
-/** An empty list has one slice. */
+/** Splits a list into slices of `size` items. An empty list has one slice. */
 function slices<T>(items: readonly T[], size: number): readonly (readonly T[])[] {
   const length = Math.max(1, Math.ceil(items.length / size));
   return Array.from({ length }, (_, index) => items.slice(index * size, (index + 1) * size));

@@ -1,6 +1,6 @@
 /**
- * What the kernel has of one of tsflannel's tables, whichever agent wrote it. Features ask this instead of searching nft's text.
- * It matters only where no write has told: before an agent's first, and after a refused one. Pure.
+ * What the kernel has of one of tsflannel's tables, whichever agent wrote it. Features use this instead of searching
+ * nft's text. They need it only before an agent's first write, and after a refused one. Pure.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { type NftChain, parseNftRuleset } from './nft-chains.ts';
@@ -9,14 +9,14 @@ import type { Chain, NamedSet, ObjectName } from './nft-description.ts';
 
 export class TableContent {
   /**
-   * `missing`: no packet meets a rule, because the table was deleted, flushed or made dormant. `unknown`: it exists, but nft
-   * cannot list it, and it seems empty here.
+   * Whether the table is in effect. `missing`: no packet meets a rule, because the table was deleted, flushed or made
+   * dormant. `unknown`: it exists, but nft cannot list it, and it seems empty here.
    */
   readonly state: 'present' | 'missing' | 'unknown';
   readonly #listing: Listing;
   readonly #chains: readonly NftChain[];
 
-  /** `text` is as `NftTables.list` gives it. */
+  /** `text` is the table's listing from `NftTables.list`: null if it is missing, and empty if nft cannot list it. */
   constructor(text: string | null) {
     this.#listing = parseListing(text ?? '', { sets: [] });
     this.#chains = parseNftRuleset(this.#listing.frame);
@@ -25,7 +25,7 @@ export class TableContent {
     else this.state = isActive ? 'present' : 'missing';
   }
 
-  /** Whether it is present with a chain that translates addresses. */
+  /** Whether the table is present with a chain that translates addresses. */
   get hasNat(): boolean {
     return this.state === 'present' && hooksOf(this.#listing).some((line) => line.startsWith('type nat '));
   }
@@ -35,7 +35,7 @@ export class TableContent {
     return this.#chains.flatMap(({ rules }) => rules);
   }
 
-  /** Whether it has chains at this hook, and none of them is empty. */
+  /** Whether the table has chains at this hook, and none of them is empty. */
   filtersAt(hook: string): boolean {
     const chains = this.#chains.filter((chain) => chain.hook === hook);
     return chains.length > 0 && chains.every(({ rules }) => rules.length > 0);

@@ -27,9 +27,9 @@ export interface TableWriterOptions {
   readonly name: TableName;
   readonly families: readonly TableFamily[];
   readonly exec: Exec;
-  /** Without it, tables are listed before each write, and only replaced whole. */
+  /** The source of the tables' versions. Without it, tables are listed before each write, and only replaced whole. */
   readonly watch: TableWatch | null;
-  /** See `NftTables.list`. */
+  /** Lists the table of one family, as `NftTables.list` does. */
   readonly list: (family: TableFamily) => Promise<string | null>;
   readonly onWrite: () => void;
   /** Called for each table that was written whole, and so may have been missing. */
@@ -42,7 +42,7 @@ export interface TableWriterOptions {
 interface Known {
   readonly table: Table;
   readonly version: number;
-  /** How nft lists it; null if it has not been listed since it changed. */
+  /** How nft lists the table; null if it has not been listed since it changed. */
   readonly listing: Listing | null;
   /** How nft lists its hooks, which no change in place affects. */
   readonly hooks: readonly string[];
@@ -63,10 +63,10 @@ type Write =
       readonly commands: readonly string[];
       readonly hooks: Known['hooks'];
     }
-  /** `carryOver` is the script that restores what packets have recorded. */
+  /** Replaces the whole table. `carryOver` is the script that restores what packets have recorded. */
   | { readonly kind: 'replace'; readonly table: Table; readonly carryOver?: string };
 
-/** Equals no version, not even itself. */
+/** Stands for an unknown version. It equals no version, not even itself. */
 const NO_VERSION = Number.NaN;
 
 export class TableWriter {
@@ -105,7 +105,10 @@ export class TableWriter {
     if (known !== undefined) this.#known.set(family, { ...known, version: known.version + 1 });
   }
 
-  /** Resolves to false if another program may have touched a table while it was changed in place. */
+  /**
+   * Makes one attempt to write the tables. Resolves to false if another program may have touched a table
+   * while it was changed in place.
+   */
   async #writeOnce(wanted: readonly Table[]): Promise<boolean> {
     const planned: Write[] = [];
     for (const table of wanted) {
@@ -132,7 +135,7 @@ export class TableWriter {
     return wasUndisturbed;
   }
 
-  /** Null if the kernel has the table already. */
+  /** Decides how to write a table; null if the kernel has it already. */
   async #plan(table: Table): Promise<Write | null> {
     const { name, watch } = this.#options;
     const version = this.#versionOf(table.family);
@@ -196,7 +199,10 @@ export class TableWriter {
     return script;
   }
 
-  /** Resolves to the writes that were made, which replace tables where the planned ones have failed. */
+  /**
+   * Runs the writes, and resolves to those that were made. If the planned ones fail, the tables are replaced
+   * instead.
+   */
   async #run(
     writes: readonly Write[],
     removals: string,
@@ -231,7 +237,7 @@ export class TableWriter {
     return replacements(tables);
   }
 
-  /** Each nft has its own spelling, so a table that was written whole is listed to recognise it later. */
+  /** Lists a table that was written whole, to recognise it later, because each version of nft has its own spelling. */
   async #learnListing(write: Write, versionBefore: number | undefined): Promise<void> {
     const { table } = write;
     const version = this.#versionOf(table.family);
@@ -256,7 +262,10 @@ export class TableWriter {
   }
 }
 
-/** Without an earlier listing, only the numbers of rules and elements can be compared. */
+/**
+ * Whether a listing shows the known table. Without an earlier listing, only the numbers of rules and elements
+ * can be compared.
+ */
 function seemsIntact(listing: Listing, known: Known): boolean {
   return known.listing === null
     ? hasShapeOf(listing, known.table)
@@ -267,7 +276,7 @@ function replacements(tables: readonly Table[]): readonly Write[] {
   return tables.map((table) => ({ kind: 'replace', table }));
 }
 
-/** The session and scoped writes recognise a table by the first line. */
+/** The nft script for a write. Its first line names the table, which nft-session.ts and scoped-writes.ts rely on. */
 function scriptOf(name: TableName, write: Write): string {
   const { family } = write.table;
   if (write.kind === 'replace')
