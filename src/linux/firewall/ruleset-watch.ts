@@ -32,7 +32,7 @@ const SETTLE_MS = 10;
 /** The least time between two calls of the listeners. Docker makes the rules of one container in a dozen transactions. */
 const PAUSE_MS = 500;
 
-/** The subjects on which the host's own rules do not depend. */
+/** The subjects (see transaction.ts) on which the host's own rules do not depend. */
 const CONTAINER_SUBJECTS: ReadonlySet<string> = new Set([...subjectsOf(CONTAINER_TABLES), SERVICES]);
 
 /** What a `RulesetWatch` tells its users. */
@@ -42,10 +42,10 @@ export class RulesetWatch {
   readonly #generation = new NftablesGeneration();
   readonly #ranges = new ManyRanges();
   readonly #rules = new MisprintedRules();
-  /** By the subject of their table and the age of iptables, and as of the table's version. */
+  /** The misprints that were last read, by table and age of iptables. Each entry holds for one version of its table. */
   readonly #misprints = new Map<string, { readonly version: number; readonly found: Misprints }>();
   readonly #events: NftablesEvents;
-  /** How many transactions have touched each subject. */
+  /** How many transactions have touched each subject, which is a table or a group of tables. */
   readonly #transactions = new Map<string, number>();
   /** The transaction whose end has not arrived yet. */
   #pending = new Transaction();
@@ -153,7 +153,10 @@ export class RulesetWatch {
     return this.#generation.tables();
   }
 
-  /** Reads one of iptables' tables again only after it has changed. */
+  /**
+   * The rules of one of iptables' tables that iptables-save misprints. They are read again only after it has
+   * changed.
+   */
   async misprints(family: Family, table: string, isOld: boolean): Promise<Misprints> {
     const key = `${subjectOf(NFPROTO[family], table)} ${isOld}`;
     const version = this.versionOf(family, table);

@@ -5,7 +5,7 @@
 
 const IN_IPTABLES = /^:TSFLANNEL-/m;
 const IN_NFTABLES = /^[ \t]*(table \w+ tsflannel(-[\w-]+)?|chain TSFLANNEL-\S+) \{/m;
-/** nft lists no such line, so saving again would lose the structure of the file. */
+/** Matches a line of a handwritten file. nft lists no such line, so saving again would lose the file's structure. */
 const HANDWRITTEN = /^[ \t]*(include|define) /m;
 const FLUSH = /^[ \t]*flush ruleset\b/m;
 const INCLUDE = /^[ \t]*include[ \t]+"([^"\n]+)"/gm;
@@ -14,7 +14,7 @@ const PLAIN_PATH = /^[\w./@+-]+$/;
 /** Deletes tsflannel's tables, its chains in the tables of iptables, and the jumps to those chains. */
 const NFT_FILTER = "sed '/^table .* tsflannel[ -]/,/^}/d; /chain TSFLANNEL-/,/^.}/d; /TSFLANNEL-/d'";
 
-/** Null if the file has none of tsflannel's rules. */
+/** The note on a saved ruleset that has tsflannel's rules, with the step that removes them; null if it has none. */
 export function savedRulesetNote(path: string, text: string): string | null {
   const isIptables = IN_IPTABLES.test(text);
   if (!isIptables && !IN_NFTABLES.test(text)) return null;

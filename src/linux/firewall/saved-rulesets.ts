@@ -24,9 +24,9 @@ const USUAL_FILES = [
   '/etc/sysconfig/nftables.conf',
   '/var/lib/nftables/*',
 ];
-/** No boot loads a backup, and the advice would overwrite it. */
+/** Matches the names of backups, which are skipped: no boot loads one, and the advice would overwrite it. */
 const BACKUP = /(~|\.(bak(\.\w{6})?|backup|old|orig|dpkg-\w+|rpm\w+))$/;
-/** Files with blocklists are large. */
+/** The size limit of a searched file. It is high, because files with blocklists are large. */
 const FILE_MIB_MAX = 64;
 const FILES_MAX = 1_024;
 
@@ -71,7 +71,10 @@ async function expand(root: string, pattern: string): Promise<readonly string[]>
     .map((name) => join(dirname(pattern), name));
 }
 
-/** Null for anything else, such as a directory, or a pipe whose reader would wait forever. */
+/**
+ * The real path and size of a regular file. Null for anything else, such as a pipe, whose reader would wait
+ * forever.
+ */
 async function regularFile(
   path: string,
 ): Promise<{ readonly realPath: string; readonly bytes: number } | null> {

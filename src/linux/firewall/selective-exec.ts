@@ -18,18 +18,18 @@ import { isOwnTable } from './nft/nft-description.ts';
 import { isLargeNat, SelectiveNft } from './nft/selective-nft.ts';
 import { HOST_TABLES, isLarge, type TableIndex } from './table-index.ts';
 
-/** What a reader can do without. */
+/** The chains and tables that a listing may leave out, because its reader does not need them. */
 export interface Selection {
   readonly skipsNatChain: (name: string) => boolean;
   readonly skipsTable: (table: TableInfo) => boolean;
 }
 
-/** For writing tsflannel's rules, and for finding foreign drops. */
+/** The selection for writing tsflannel's rules, and for finding foreign drops. */
 export const WITHOUT_SERVICES: Selection = {
   skipsNatChain: (name) => name === SERVICES_CHAIN,
   skipsTable: (table) => isOwnTable(table.name) || isLargeNat(table),
 };
-/** Also has the addresses and ports of Services, and tsflannel's tables. */
+/** A selection that keeps the addresses and ports of Services, and tsflannel's tables. */
 export const WITHOUT_ENDPOINTS: Selection = { skipsNatChain: leadsToEndpoints, skipsTable: () => false };
 
 export function selectiveExec(run: Exec, index: TableIndex, selection: Selection): Exec {
@@ -37,7 +37,7 @@ export function selectiveExec(run: Exec, index: TableIndex, selection: Selection
   const nft = new SelectiveNft(run, index, selection.skipsTable);
   const enqueue = serial();
 
-  /** `stdout` is null if the command has to run after all. */
+  /** Wraps a substitute listing as the command's result. If `stdout` is null, it runs the command after all. */
   async function resultOf(argv: readonly string[], stdout: string | null): Promise<ExecResult> {
     return stdout === null ? await run(argv) : { code: 0, stdout, stderr: '' };
   }
@@ -64,7 +64,7 @@ export function selectiveExec(run: Exec, index: TableIndex, selection: Selection
     return await run(argv, await deleteFromUnparsedChains(run, six ? 6 : 4, tool, input));
   }
 
-  /** Null for any other command. */
+  /** The function that replaces a listing command; null for any other command. */
   function substituteFor(argv: readonly string[]): (() => Promise<ExecResult>) | null {
     const command = argv.join(' ');
     if (command === 'nft --terse list ruleset') return async () => resultOf(argv, await nft.listRuleset());

@@ -8,15 +8,15 @@ import { NftablesGeneration, type TableInfo } from '../netlink/firewall/nftables
 export interface TableIndex {
   tables(): readonly TableInfo[];
   legacyTables(family: Family): readonly LegacyTableInfo[];
-  /** `isOld` stands for iptables 1.8.7 or earlier. */
+  /** The rules of a table that iptables-save misprints. `isOld` stands for iptables 1.8.7 or earlier. */
   misprints(family: Family, table: string, isOld: boolean): Promise<Misprints>;
 }
 
-/** Both stay open, because closing such a socket waits for other programs' transactions. */
+/** The netlink sockets of `HOST_TABLES`. They stay open, because closing one waits for other programs' transactions. */
 let nftables: NftablesGeneration | undefined;
 let rules: MisprintedRules | undefined;
 
-/** For callers without a `RulesetWatch`. */
+/** The index of this host's tables, for callers without a `RulesetWatch`. */
 export const HOST_TABLES: TableIndex = {
   tables: () =>
     noneIfRefused(() => {
@@ -37,7 +37,7 @@ export const HOST_TABLES: TableIndex = {
   },
 };
 
-/** The tools then run as usual, and report why the kernel refuses. */
+/** The result of `read`, or nothing if the kernel refuses. The tools then run as usual, and report why. */
 function noneIfRefused<T>(read: () => readonly T[]): readonly T[] {
   try {
     return read();
@@ -49,7 +49,10 @@ function noneIfRefused<T>(read: () => readonly T[]): readonly T[] {
 
 /** With more chains and sets than this, as for about 60 Services, listing a table costs more than a few processes. */
 const SMALL_OBJECTS_MAX = 256;
-/** The same for iptables-legacy, where each process fetches the whole table: about 500 Services. */
+/**
+ * The size limit of a small table of iptables-legacy, where each process fetches the whole table: about 500
+ * Services.
+ */
 const SMALL_BYTES_MAX: number = 2 << 20;
 
 export function isLarge(table: TableInfo | LegacyTableInfo): boolean {

@@ -5,7 +5,7 @@ import type { RuleChanges } from './ruleset-watch.ts';
 
 /** The size limit of a cached listing, which has room for a rule for each of 5,000 members in both families. Longer listings are not kept. */
 const CACHED_CHARACTERS_MAX: number = 2 << 20;
-/** Commands name other programs' tables and chains, which come and go. Beyond this many, the cache starts again. */
+/** The most cached commands; beyond that, the cache is emptied. Commands name foreign tables, which come and go. */
 const ENTRIES_MAX = 128;
 
 type Watch = Pick<RuleChanges, 'generation' | 'hostState' | 'iptablesState' | 'versionOf'>;
@@ -13,7 +13,7 @@ type Watch = Pick<RuleChanges, 'generation' | 'hostState' | 'iptablesState' | 'v
 interface Entry {
   /** The fingerprint of the listed rules before the command ran. */
   readonly state: string | number;
-  /** Rejected if nft has crashed, which it would do again, each time with a core dump. */
+  /** The command's result. A crash of nft is cached too, because it would recur, each time with a core dump. */
   readonly result: Promise<ExecResult>;
 }
 

@@ -1,6 +1,7 @@
 /**
- * Sums up the events of one nftables transaction as the subjects that have to be read again. Every change to a table or chain
- * of tsflannel counts. What no decision depends on does not: the elements of foreign sets, and kube-proxy's routine. Pure.
+ * Sums up the events of one nftables transaction as its subjects: the tables, or groups of tables, that have to be read
+ * again. Every change to a table or chain of tsflannel counts. Changes on which no decision depends are ignored: the
+ * elements of foreign sets, and kube-proxy's routine. Pure.
  */
 import { NFT_MSG } from '../netlink/firewall/nftables.ts';
 import type { NftablesEvent } from '../netlink/firewall/nftables-events.ts';
@@ -18,7 +19,10 @@ export function subjectOf(family: number, table: string): string {
 
 export class Transaction {
   readonly #subjects = new Set<string>();
-  /** For each of kube-proxy's chains, the hashes of the added rules less those of the deleted. Its order differs with each sync. */
+  /**
+   * For each of kube-proxy's chains, the sum of the added rules' hashes less that of the deleted ones. A sum ignores
+   * the order of the rules, which differs with each sync.
+   */
   readonly #balances = new Map<string, { readonly subject: string; sum: number }>();
 
   get subjects(): ReadonlySet<string> {
