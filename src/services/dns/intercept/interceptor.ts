@@ -48,13 +48,16 @@ import {
 /** A datagram that our nftables rules have intercepted. */
 export interface Query extends Datagram {
   /**
-   * `container`: it came from an address in this host's subnet. Otherwise it was sent in the host's own network namespace,
-   * to a resolver on this host (`host-local`) or elsewhere (`host-remote`).
+   * Where the query comes from. `container`: it came from an address in this host's subnet. Otherwise it was sent in
+   * the host's own network namespace, to a resolver on this host (`host-local`) or elsewhere (`host-remote`).
    */
   readonly origin: 'container' | 'host-local' | 'host-remote';
-  /** The interface that link-local addresses in it belong to. */
+  /** The interface that link-local addresses in the query belong to. */
   readonly interfaceIndex: number;
-  /** Set once by attribution.ts: while a query is held, another container may send one with the same id. */
+  /**
+   * The ids of the possible senders. attribution.ts sets them only once, because while a query is held,
+   * another container may send one with the same id.
+   */
   senderIds?: readonly string[];
 }
 
@@ -83,7 +86,7 @@ interface FamilyEntry {
   diversions: readonly Diversion[];
 }
 
-/** At most a third of the time for which a heartbeat keeps the set `alive` filled. */
+/** The interval of heartbeats: at most a third of the time for which one keeps the set `alive` filled. */
 const HEARTBEAT_MS = 500;
 const RETRY_MS = 5_000;
 /** The wait at shutdown for queries that the kernel has already passed to us. */
@@ -169,7 +172,10 @@ export class Interceptor implements AsyncDisposable {
     await pollUntil(this.#options.isIdle, deadline(HANDOVER_MS_MAX));
   }
 
-  /** Closes the sockets. Unless another agent may follow, first releases the names that need not be ours to their resolvers. */
+  /**
+   * Closes the sockets. Unless another agent may follow, first releases the names that may not be the cluster's to
+   * their resolvers.
+   */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#heartbeat.close();
     await this.#writer.close();
@@ -239,7 +245,7 @@ export class Interceptor implements AsyncDisposable {
     }
   }
 
-  /** Samples only serve diagnosis, so DNS works on if another program reads their group. */
+  /** Starts to receive the samples. They only serve diagnosis, so DNS works on if another program reads their group. */
   #readSamples(): void {
     try {
       this.#samples ??= this.#options.system.openPacketLog(

@@ -24,13 +24,13 @@ export type FactKind =
   /** The name of a local project's service on the shared network. */
   | 'local-project'
   | 'host'
-  /** NAME.HOST */
+  /** A container's name qualified by its host: NAME.HOST. */
   | 'at-host'
   /** A name that may be somebody else's too, such as a reverse name or an alias with a dot. */
   | 'shared'
-  /** In a cluster with too many names to list, one that containers look up. */
+  /** A name that containers look up, in a cluster with too many names to list. */
   | 'in-use'
-  /** See `Usage`. */
+  /** How recent queries for the name were handled. See `Usage`. */
   | 'answered'
   | 'passed-on'
   | 'external';
@@ -38,13 +38,13 @@ export type FactKind =
 export interface Fact {
   readonly kind: FactKind;
   readonly name: string;
-  /** Undefined for the shared network, and for the kinds that have none. */
+  /** The named network of the fact; undefined for the shared network, and for the kinds that have none. */
   readonly network: string | undefined;
 }
 
 /** Which names are listed. */
 export interface Coverage {
-  /** False if the cluster has too many. */
+  /** Whether all names are listed; false if the cluster has too many. */
   readonly isComplete: boolean;
   /** The networks on which Docker resolves names for local containers. */
   readonly dockerNetworks: readonly Suffix[];
@@ -120,7 +120,7 @@ export function usageFacts(
   usage: RecentUsage,
   { isComplete }: Coverage,
 ): readonly Fact[] {
-  // Each lookup changes the order of these.
+  // Sorted, because each lookup changes the order of these names.
   const answered = usage.answered.keys().toSorted();
   const passedOn = usage.passedOn.keys().toSorted();
   // Docker's names with a dot are never held.

@@ -24,7 +24,7 @@ import {
 import { type Audience, audienceOf, outageActionsOf } from './outage-actions.ts';
 import type { OutageAction } from './ruleset.ts';
 
-/** With more containers in the cluster, an exact list would take every host too much memory, and too long to load. */
+/** The most containers whose names are listed. A longer list would take every host too much memory and time to load. */
 const LISTED_CONTAINERS_MAX = 2_048;
 const SHARDS = 64;
 
@@ -32,7 +32,10 @@ const SHARDS = 64;
 type Source = ReadonlyMap<number, readonly Fact[]>;
 
 export interface NameSelection {
-  /** If one holds a name that another releases, the kernel holds it. */
+  /**
+   * The outage action of each name, in shards. If one shard holds a name that another releases, the kernel
+   * holds it.
+   */
   readonly shards: readonly ReadonlyMap<string, OutageAction>[];
   readonly coverage: Coverage;
   readonly audience: Audience;
@@ -46,7 +49,10 @@ export function hasTooManyNames({ hosts, services }: Directory): boolean {
   );
 }
 
-/** `previous` only saves work. */
+/**
+ * Selects the names to intercept, each with its outage action. `previous` is the last selection, and only
+ * saves work.
+ */
 export function selectNames(
   directory: Directory,
   containers: readonly LocalContainer[],

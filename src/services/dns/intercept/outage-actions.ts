@@ -12,7 +12,10 @@ type ClientKind = Pick<Client, 'getsShortNames' | 'isOnNetwork' | 'networks'>;
 /** Who looks up names on this host. Most starts and stops of local containers leave it the same. */
 export interface Audience {
   readonly all: readonly ClientKind[];
-  /** The kernel cannot tell for which of these Docker forwards a query, nor Docker from other programs of root. */
+  /**
+   * The clients whose queries Docker forwards. The kernel cannot tell them apart, nor Docker from other programs
+   * of root.
+   */
   readonly forwarded: readonly ClientKind[];
 }
 
@@ -29,8 +32,9 @@ function kindsOf(containers: readonly LocalContainer[]): readonly ClientKind[] {
 }
 
 /**
- * A name's action depends only on the facts about that name and, for NAME.HOST, about NAME. A later fact overrides an
- * earlier one. Unless `isComplete`, running containers are not listed.
+ * The outage action of each name that the kernel lists. A name's action depends only on the facts about that name
+ * and, for NAME.HOST, about NAME. A later fact overrides an earlier one. Unless `isComplete`, running containers are
+ * not listed.
  */
 export function outageActionsOf(
   facts: readonly Fact[],

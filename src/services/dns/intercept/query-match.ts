@@ -16,19 +16,25 @@ const NAME_AT = 20;
 const PIECE_BYTES = 16;
 /** The length of the shortest name. */
 const START_BYTES = 3;
-/** The rules for our domain before which a query that is too short for them leaves. Most queries are. */
+/** The positions among the rules for the cluster's domain at which a query leaves if it is too short, as most are. */
 const LENGTH_CHECKS: readonly number[] = [1, 4, 8, 16];
 const CASE_BIT = 0x20;
 const LABEL_LENGTH_MAX = 63;
 /** The longest text before our domain that can be a name of the cluster: NAME.PROJECT.project, each label with its length byte. */
 const PREFIX_BYTES_MAX = 64 + 64 + 8;
-/** A piece that begins at one of the first three bytes of our domain still tells it from other domains. */
+/**
+ * The distance between the offsets at which the domain is searched for. A piece that begins at one of its
+ * first three bytes still tells it from other domains.
+ */
 const DOMAIN_STRIDE = 3;
 
 /** The longest name that `matchShortNames` recognises. Each length costs a query one comparison. */
 const SHORT_NAME_LENGTH_MAX = 32;
 
-/** With more, all are dropped. Each costs one comparison, but only for a query that begins like a listed name. */
+/**
+ * The most name lengths that keep their rule although no name has them; with more, all those rules are dropped.
+ * Each costs one comparison, but only for a query that begins like a listed name.
+ */
 const UNUSED_LENGTHS_MAX = 96;
 
 export interface Match {
@@ -48,7 +54,7 @@ export const TYPES_SET: NamedSet = {
 /** Some names as elements of sets. */
 export interface EncodedNames {
   readonly starts: ReadonlySet<string>;
-  /** By their width in bytes. */
+  /** The pieces of the names, by their width in bytes. */
   readonly pieces: ReadonlyMap<number, ReadonlySet<string>>;
   readonly lengths: ReadonlySet<number>;
 }

@@ -42,7 +42,10 @@ import {
   TYPES_SET,
 } from './query-match.ts';
 
-/** The nflog group of DNS queries. Not the 6473 of 0.2.0, which after a downgrade could not bind a stored socket's group. */
+/**
+ * The nflog group of DNS queries. It differs from the 6473 of version 0.2.0, which after a downgrade could not
+ * bind a group that a stored socket holds.
+ */
 export const LOG_GROUP = 6474;
 /** The group of the copies of queries for other short names. These queries go on to their resolver. */
 export const SAMPLE_GROUP = 6476;
@@ -54,7 +57,10 @@ export const LOOPBACK: Readonly<Record<Family, Ip>> = { 4: toIp('127.0.0.1'), 6:
 
 /** The conntrack zone of redirected queries. Without it, the next query from the same socket would follow them. */
 const REDIRECT_ZONE = 6474;
-/** The main table checks packets from foreign bridges only after routing. */
+/**
+ * Matches a packet whose source is routed through its interface. The main table checks packets from foreign
+ * bridges only after routing.
+ */
 const HAS_TRUE_SOURCE = 'fib saddr . iif oif exists';
 /**
  * A container that sends more queries for the cluster's names than this gets no response until a second after it has slowed
@@ -82,7 +88,10 @@ export interface Interception {
   /** The subnets of this host's containers, of both families. */
   readonly subnets: readonly Cidr[];
   readonly networks: readonly NetworkWithSlice[];
-  /** The names to intercept beside those in our domain, in shards. One that keeps its identity is encoded only once. */
+  /**
+   * The names to intercept beside those in our domain, in shards. A shard that stays the same object is encoded only
+   * once.
+   */
   readonly names: readonly ReadonlyMap<string, OutageAction>[];
   /** Whether every other query is intercepted too, while the agent runs. */
   readonly takesAll: boolean;
@@ -115,7 +124,7 @@ export function namesTables(
     const kept = keptLengths(namesWith(action), lengths.get(action));
     lengths.set(action, kept);
     const { sets, rules } = matchNames(`tsf-${action}`, namesWith(action), kept);
-    // In a chain of their own, a new length only appends a rule.
+    // With these rules in a chain of their own, a new length only appends a rule.
     const chain = regularChain(`tsf-${action}-names`, rules);
     return { sets, chains: [chain], rules: [`jump ${chain.name}`] };
   });
@@ -239,13 +248,17 @@ function namesTable(
   return { family: ip, sets, chains };
 }
 
-/** The source address says which network a query is from, so it counts only on that network's bridge. */
+/**
+ * The rules for the queries from a named network. The source address says which network a query is from, so
+ * it counts only on that network's bridge.
+ */
 function networkRules(network: NetworkWithSlice): readonly string[] {
   const { slice, range } = network;
   const fromSlice = `iifname "${bridgeOf(network)}" ip saddr ${slice}`;
   return [
     ...(network.internal ? [`${fromSlice} ip daddr ${dnsAddressOf(range)} goto tsf-take`] : []),
-    // The agent could not pass a query on to a resolver in the network on another host, so that one gets all but our domain.
+    // The agent could not pass a query on to a resolver in the network on another host, so that resolver gets all
+    // queries except those for the cluster's domain.
     `${fromSlice} ip daddr ${range} ip daddr != ${slice} goto tsf-domain`,
     `${fromSlice} goto tsf-query`,
   ];
