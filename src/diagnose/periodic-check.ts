@@ -7,9 +7,9 @@ import type { Problem } from '../api/status.ts';
 import { rethrow, Worker, type WorkerOptions } from '../lib/async/worker.ts';
 import type { Log } from '../lib/logging/log.ts';
 
-/** Without `onError`, an exception of `find` counts as a bug. */
+/** The timing and the log of a check. Without `onError`, an exception of `find` counts as a bug. */
 interface CheckOptions extends Partial<Omit<WorkerOptions, 'run'>> {
-  /** Gets each new problem at once. Without it, the agent's StatusLog writes the problems that last. */
+  /** The log that gets each new problem at once. Without it, the agent's StatusLog writes the problems that last. */
   readonly log?: Log;
 }
 

@@ -64,7 +64,7 @@ interface Check {
   readonly looksAt: string;
   /** Finds problems beyond those of `status`. A skip is reported only if `status` has no problem for this check. */
   readonly evaluate: (record: HostRecord) => Verdict;
-  /** Finds what is worth knowing, but no problem. */
+  /** Finds the check's notes: facts that are worth knowing, but are no problems. */
   readonly notes?: (record: HostRecord) => readonly string[];
 }
 
@@ -77,7 +77,7 @@ export interface CheckResult extends Pick<Check, 'title' | 'looksAt'> {
   readonly findings: readonly Problem[];
   /** What `--fix` did about the findings, one sentence for each fix. */
   readonly done: readonly string[];
-  /** What is worth knowing, but no problem. Left out if there are none. */
+  /** Facts that are worth knowing, but are no problems. Left out if there are none. */
   readonly notes?: readonly string[];
 }
 
@@ -291,7 +291,8 @@ export function examine(record: HostRecord): readonly CheckResult[] {
   });
   const everything = results.flatMap(({ findings }) => findings);
   const isMarked = record.agent.state === 'stopped' && record.agent.mark !== undefined;
-  // No agent starts on a marked host, so its recovery advice replaces all advice that relies on one, here or on a peer.
+  // No agent starts on a host that is marked for recovery, so its recovery advice replaces all advice that relies on
+  // one, here or on a peer.
   const explain = (finding: Problem): readonly Problem[] =>
     isMarked && fixNeedsAgent(finding)
       ? [{ ...finding, explainedBy: 'agent-not-running' }]

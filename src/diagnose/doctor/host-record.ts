@@ -52,7 +52,7 @@ export interface HostRecord {
   readonly interface: Part<InterfaceSelection>;
   readonly kernel: Part<KernelRecord>;
   readonly firewall: Part<FirewallRecord>;
-  /** Null if conntrack is not loaded, or has no limit. */
+  /** How full the conntrack table is; null if conntrack is not loaded, or has no limit. */
   readonly conntrack: ConntrackUsage | null;
   readonly hostSettings: Part<HostSettings>;
   /** The version, settings and networks of the Docker engine; null if none runs. */
@@ -71,7 +71,7 @@ export interface HostRecord {
 export const CONTACTS_MAX = 64;
 
 export interface EngineRecord extends EngineState {
-  /** Left out if there are none. */
+  /** The containers that publish ports in IPv6; left out if there are none. */
   readonly ipv6Publishers?: readonly Ipv6Publisher[];
 }
 
@@ -95,7 +95,7 @@ export type AgentRecord =
   | {
       readonly state: 'running';
       readonly version: string;
-      /** Left out if the agent does not report it. */
+      /** The agent's data directory; left out if the agent does not report it. */
       readonly dataDir?: string;
       readonly status: Status;
       readonly routes: readonly RouteEntry[];
@@ -183,7 +183,7 @@ export interface FirewallRecord {
   readonly nftables: readonly NftChain[];
   /** Why some rules may be missing; left out if all were read. */
   readonly unreadable?: string;
-  /** Set if that is because nft crashes on a table. */
+  /** Set if rules are missing because nft crashes on a table. */
   readonly hasNftCrashed?: true;
 }
 
@@ -220,7 +220,7 @@ export interface Contact {
   readonly name: string;
   readonly ip: Ip;
   readonly port: number;
-  /** `refused`: the host is up and no agent listens. `silent`: no response in time. */
+  /** How the TCP connection ended. `refused`: the host is up and no agent listens. `silent`: no response in time. */
   readonly outcome: 'answered' | 'refused' | 'silent' | 'unreachable';
   /** How far that host's clock is ahead of this host's; null if it did not tell the time. */
   readonly clockAheadMs: number | null;

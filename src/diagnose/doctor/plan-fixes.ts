@@ -32,7 +32,7 @@ export type Fix =
   | { readonly kind: 'private-directory' }
   /** Keeps NetworkManager from managing docker0. */
   | { readonly kind: 'unmanage-docker0' }
-  /** The same for tsflannel's own devices. */
+  /** Keeps NetworkManager from managing tsflannel's own devices. */
   | { readonly kind: 'unmanage-devices' }
   | ({ readonly kind: 'drop-in' } & DropIn);
 
@@ -81,7 +81,10 @@ function fixesOf(code: string, record: HostRecord): readonly Fix[] {
   }
 }
 
-/** Forwarding of the whole host is left to the agent, which first installs the rules that restrict it. */
+/**
+ * The fix that turns forwarding on for single interfaces. Forwarding of the whole host is left to the agent,
+ * which first installs the rules that restrict it.
+ */
 function interfaceForwarding(record: HostRecord): readonly Fix[] {
   const needs = expectedNeeds(record);
   if (needs === null || isUnknown(record.hostSettings)) return [];

@@ -20,7 +20,7 @@ type Target = Pick<Contact, 'nodeId' | 'name' | 'ip' | 'port'>;
 
 interface ProbingHost {
   readonly nodeId: string | null;
-  /** Stands in for a member's unknown port. */
+  /** The port of this host's agent, which is also assumed for a member whose port is unknown. */
   readonly port: number;
   readonly addresses: readonly (Ip | null)[];
 }
@@ -50,7 +50,10 @@ export async function probeAgents(
   return await Promise.all(hosts.slice(0, CONTACTS_MAX).map(({ first, others }) => probeHost(first, others)));
 }
 
-/** A local address may lead to a foreign machine, so its result counts only if the member's key responds there. */
+/**
+ * Probes a member at its announced and local addresses. A local address may lead to a foreign machine, so its
+ * result counts only if the member's key responds there.
+ */
 async function probeHost(announced: Target, local: readonly Target[]): Promise<Contact> {
   const results = await Promise.all([probeAgent(announced), ...local.map(probeAgent)]);
   return results.find(({ featureLevel }) => featureLevel !== null) ?? results[0];

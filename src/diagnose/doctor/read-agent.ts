@@ -11,7 +11,10 @@ import { runTool } from '../../linux/tools.ts';
 import type { AgentRecord } from './host-record.ts';
 import { readMembership, readSnapshot } from './read-disk.ts';
 
-/** Leaves time for the other checks within the limit of `doctor --host`. */
+/**
+ * The longest wait for the hosts' versions. It leaves time for the other checks within the limit of `doctor
+ * --host`.
+ */
 const VERSIONS_MS_MAX = 6_000;
 const SYSTEMD_MS_MAX = 2_000;
 /** The `StateDirectory` of the unit. */
@@ -25,7 +28,10 @@ export interface AgentSource {
   readonly openKernel: () => HostKernel;
 }
 
-/** Throws a TsflannelError if this user may not use the control socket. */
+/**
+ * Queries the agent, or finds out why none responds. Throws a TsflannelError if this user may not use the
+ * control socket.
+ */
 export async function readAgent(source: AgentSource): Promise<AgentRecord> {
   const { runDir, timeoutMs } = source;
   try {
@@ -55,7 +61,10 @@ export async function readAgent(source: AgentSource): Promise<AgentRecord> {
   }
 }
 
-/** Null if the agent lacks the method, because it is older or runs on a Kubernetes node. */
+/**
+ * The versions of all members; null if the agent lacks the method, because it is older or runs on a
+ * Kubernetes node.
+ */
 async function readVersions({ runDir, timeoutMs }: AgentSource): Promise<readonly HostVersion[] | null> {
   const options = { timeoutMs: Math.min(timeoutMs, VERSIONS_MS_MAX) };
   return await call(runDir, 'hostVersions', {}, options).catch(withoutReplica);
@@ -67,7 +76,10 @@ function withoutReplica(error: unknown): null {
   throw error;
 }
 
-/** False also without systemd or the unit, and for a host whose data the service would not use. */
+/**
+ * Whether systemd's unit is disabled. False without systemd or the unit, and for a data directory that it
+ * does not use.
+ */
 export async function isServiceDisabled(dataDir: string): Promise<boolean> {
   if (dataDir !== SERVICE_DATA_DIR) return false;
   const args = ['show', '--property=UnitFileState', '--value', 'tsflannel.service'];
@@ -83,7 +95,10 @@ export async function readStoppedAgent({
   return { ...(mark && { mark }), ...(routed && { routed }) };
 }
 
-/** Null if the leases or the routes are unknown, or if this host has no routes to program. */
+/**
+ * Counts the active peers, and those to which the kernel has a route. Null if the leases or the routes are
+ * unknown, or if this host has no routes to program.
+ */
 async function countRoutedPeers(
   dataDir: string,
   openKernel: AgentSource['openKernel'],

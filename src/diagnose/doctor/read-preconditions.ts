@@ -74,7 +74,10 @@ async function toolFailure(reading: Promise<unknown>): Promise<UserError | null>
   }
 }
 
-/** The port of flannel's own device counts as free, because tsflannel takes that device over. */
+/**
+ * The ports that `init` needs, and whether each is taken. The port of flannel's own device counts as free,
+ * because tsflannel takes that device over.
+ */
 async function readPorts(
   kernel: NetlinkKernel,
   { options, config: { Backend } }: PlannedSetup,
@@ -119,7 +122,10 @@ async function interfaceFailure(kernel: NetlinkKernel, setup: PlannedSetup): Pro
   return result.ok ? null : result.refusal;
 }
 
-/** A conflict that `init` avoids by narrowing the network is no failure. */
+/**
+ * The error for a conflict with the container network; null if there is none, or `init` avoids it by
+ * narrowing the network.
+ */
 async function networkFailure(
   kernel: NetlinkKernel,
   { config, dataDir }: PlannedSetup,

@@ -21,7 +21,10 @@ export function checkHostSettings(found: HostSettings, needs: HostNeeds): readon
   ];
 }
 
-/** Removing foreign routes is networkd's default, and harmless while it is rare: the agent restores them at once. */
+/**
+ * Warns that systemd-networkd removes foreign routes, but only if they keep disappearing. That is its default, and
+ * harmless while it is rare: the agent restores them at once.
+ */
 function checkNetworkd({ networkd }: HostSettings, { isContested }: HostNeeds): readonly Problem[] {
   if (networkd === null || !isContested) return [];
   const { keepsRoutes, keepsRules } = networkd;
@@ -66,7 +69,10 @@ function checkAdvertisements({ sysctls }: HostSettings, needs: HostNeeds): reado
   return [problem('router-advertisements-ignored', { iface, sysctl: sysctlName(key(iface)) })];
 }
 
-/** Hand-written rules, and ports that only some hosts or paths lack, may be what the administrator wants. */
+/**
+ * The problem for closed ports. It is only advisory for handwritten rules, and for ports that only some hosts
+ * or paths lack, because the administrator may want that.
+ */
 export function checkFirewall({ isClosedToAll, ...closed }: FirewallFinding): Problem {
   const isFault = isClosedToAll && closed.obstacle.kind !== 'rule';
   return problem(isFault ? 'host-firewall-closed' : 'host-firewall-limits-peers', closed);

@@ -44,7 +44,7 @@ interface Closure extends Omit<Opening, 'ports'> {
   readonly isClosedToAll: boolean;
 }
 
-/** One finding for each obstacle, such as each zone. */
+/** Finds the closed ports, with one finding for each obstacle, such as each zone. */
 export function findClosedPorts(
   all: readonly InboundTraffic[],
   facts: FirewallFacts,
@@ -118,7 +118,10 @@ function isSharedLink(subnet: Cidr, own: Ip): boolean {
   return cidrContains(subnet, own) && subnet !== hostCidr(own);
 }
 
-/** Each rule once, because the host's default variant of iptables is read under two names. */
+/**
+ * The rules that certainly drop an incoming packet. Each is listed once, although the default variant of
+ * iptables is read under two names.
+ */
 function certainDrops(rules: Ruleset, packet: Packet): readonly Drop[] {
   const drops = findDrops(rules, ['input'], packet).filter(({ isCertain }) => isCertain);
   return [...groupBy(drops, ({ rule }) => rule).values()].map(([first]) => first);

@@ -5,7 +5,10 @@ import type { Problem } from '../../api/status.ts';
 import type { HostView } from '../../api/why.ts';
 import type { ConntrackUsage } from '../../linux/proc/conntrack-usage.ts';
 
-/** A table that overflows stays just below its limit, because entries keep expiring. */
+/**
+ * The share of the limit from which a table counts as full. One that overflows stays just below its limit,
+ * because entries keep expiring.
+ */
 const FULL_SHARE = 0.98;
 const WARNING_SHARE = 0.8;
 

@@ -16,7 +16,7 @@ export function blockingSysctls(sysctls: SysctlValues, needs: HostNeeds): readon
   return ipv4 ? [...peerIfaces, ...bridges].map(forwardingKey).filter((key) => sysctls[key] === '0') : [];
 }
 
-/** One problem, about the sysctl that matters most. */
+/** Reports forwarding that is off as one problem, about the sysctl that matters most. */
 export function checkForwarding(sysctls: SysctlValues, needs: HostNeeds): readonly Problem[] {
   const isOff = (key: string): boolean => sysctls[key] === '0';
   const ofHost = [...(needs.ipv4 ? [FORWARDING[4]] : []), ...(needs.ipv6 ? [FORWARDING[6]] : [])].filter(

@@ -43,7 +43,7 @@ export interface HostNeeds {
 interface HostFacts extends Pick<HostNeeds, 'peerIfaces'> {
   readonly snapshot: LeaseSnapshot<NetworkConfig> | null;
   readonly host: HostInterface | null;
-  /** 0 if the agents do not connect to each other. */
+  /** The port of this host's agent; 0 if the agents do not connect to each other. */
   readonly port: number;
   /** The addresses of `init --peers`. */
   readonly initPeers: readonly Ip[];
@@ -53,7 +53,10 @@ interface HostFacts extends Pick<HostNeeds, 'peerIfaces'> {
   readonly problems?: readonly Problem[];
 }
 
-/** Null without a lease or an interface, and with the alloc backend, which sets up nothing. */
+/**
+ * What the network needs of this host. Null without a lease or an interface, and with the alloc backend,
+ * which sets up nothing.
+ */
 export function hostNeeds(facts: HostFacts): HostNeeds | null {
   const { snapshot, host, port, initPeers, devices = [], peerIfaces = [], problems = [] } = facts;
   if (host === null || snapshot?.own == null || snapshot.config.Backend.Type === 'alloc') return null;

@@ -11,14 +11,14 @@ import { type Cidr, cidrBase, hostCidr } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily, maskIp } from '../../lib/net/ip.ts';
 import { uplinksOf } from '../../lib/net/uplinks.ts';
 
-/** Each sender costs a pass over the rules for each port, so only a sample is checked. */
+/** The most senders that are checked, because each costs a pass over the rules for each port. */
 const SENDERS_MAX = 32;
 /** Hosts whose addresses share a prefix of this length are likely to meet the same rules. */
 const SITE_PREFIX: Readonly<Record<Family, number>> = { 4: 24, 6: 64 };
 
 export interface Sender {
   readonly ip: Ip;
-  /** The range to open for it, unless it is on this host's link; null if its address may change. */
+  /** The range to open for this sender, unless it is on this host's link; null if its address may change. */
   readonly range: Cidr | null;
 }
 
@@ -26,11 +26,14 @@ export interface Sender {
 export interface InboundTraffic extends Pick<Opening, 'isTransit' | 'ports'> {
   readonly to: Ip;
   readonly ifaces: readonly string[];
-  /** Empty while no other host is known. */
+  /** A sample of the hosts that send the packets; empty while no other host is known. */
   readonly senders: readonly Sender[];
 }
 
-/** The agents' packets come first. `expected` has the addresses of `init --peers`, which count until a host has joined. */
+/**
+ * The traffic that this host has to accept, with the agents' packets first. `expected` has the addresses of `init
+ * --peers`, which count until a host has joined.
+ */
 export function inboundTrafficOf(
   snapshot: LeaseSnapshot<NetworkConfig>,
   host: HostInterface,
@@ -85,14 +88,17 @@ function peerSenders({ peers }: LeaseSnapshot<NetworkConfig>, family: Family): r
   });
 }
 
-/** Prefers one sender of each site. */
+/** Up to `SENDERS_MAX` of the senders, starting with one of each site. */
 function sampleOf(senders: readonly Sender[]): readonly Sender[] {
   const sites = groupBy(senders, ({ ip }) => maskIp(ip, SITE_PREFIX[ipFamily(ip)]));
   const firsts = [...sites.values()].map(([first]) => first);
   return [...new Set([...firsts, ...senders])].slice(0, SENDERS_MAX);
 }
 
-/** The tunnel of forwarded ports runs inside the container network, on whichever path leads to the peer. */
+/**
+ * The packets of the tunnel for forwarded ports, which runs inside the container network, on whichever path
+ * leads to the peer.
+ */
 function transitTraffic(
   snapshot: LeaseSnapshot<NetworkConfig>,
   host: HostInterface,

@@ -11,9 +11,12 @@ import { PeriodicCheck } from '../periodic-check.ts';
 import { conntrackProblems } from './conntrack.ts';
 import { storeProblems } from './store-problems.ts';
 
-/** For descriptors that were offered before this watch began. */
+/** The delay of the first check, which covers the descriptors that were offered before this watch began. */
 const FIRST_CHECK_MS = 30_000;
-/** Descriptors come in bursts, and the first ones while the agent is busy starting. */
+/**
+ * The delay of a check after a change. Descriptors come in bursts, and the first ones while the agent is busy
+ * starting.
+ */
 const SETTLE_MS = 1_000;
 
 export class LimitsWatch extends PeriodicCheck {
@@ -34,7 +37,7 @@ export class LimitsWatch extends PeriodicCheck {
     });
   }
 
-  /** Reads conntrack again, because its table can fill within seconds. */
+  /** The problems of both limits. Conntrack is read on each call, because its table can fill within seconds. */
   override get problems(): readonly Problem[] {
     return [...conntrackProblems(this.#system.readConntrackUsage()), ...super.problems];
   }

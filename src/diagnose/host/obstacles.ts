@@ -1,4 +1,4 @@
-/** Tells firewalld and ufw by their chains, and finds the firewalld zone that gets a packet. Pure. */
+/** Recognises firewalld and ufw by their chains, and finds the firewalld zone that gets a packet. Pure. */
 import type { Obstacle } from '../../api/problems/closed-ports.ts';
 import type { BaseChain } from '../../dataplane/firewall/inspection/base-chains.ts';
 import type { Drop } from '../../dataplane/firewall/inspection/evaluator.ts';
@@ -18,7 +18,10 @@ interface ZoneRule extends ForeignRule {
   readonly zone: string;
 }
 
-/** `isSenderKnown` is false if the packet's source only stands in for a host that will join. */
+/**
+ * Says which firewall, zone or rule a drop belongs to. `isSenderKnown` is false if the packet's source only
+ * stands in for a host that will join.
+ */
 export function obstacleOf(drop: Drop, packet: Packet, isSenderKnown: boolean): Obstacle {
   const { base, chain, rule, place } = drop;
   const zones = zoneRules(base, base.name, new Set());

@@ -17,7 +17,7 @@ import type { FirewallReader } from './read-closed-ports.ts';
 
 /** The interval between checks, each of which reads some thirty small files. */
 const CHECK_MS = 30_000;
-/** How long changes gather. A reload of a firewall makes many. */
+/** The delay of a check after a rule change, because a reload of a firewall makes many changes. */
 const RECHECK_MS = 1_000;
 
 interface HostSettingsWatchOptions {
@@ -55,7 +55,7 @@ export class HostSettingsWatch extends PeriodicCheck {
     if (this.problems.some(({ code }) => Object.hasOwn(CLOSED_PORT_PROBLEMS, code))) this.wake(RECHECK_MS);
   }
 
-  /** Checks now, so that `problems` has the same ports. */
+  /** The closed ports, from a check that runs now, so that `problems` has the same ports. */
   async readClosedPorts(): Promise<readonly ClosedPorts[]> {
     await this.recheck();
     return this.#closedPorts;
@@ -66,7 +66,10 @@ export class HostSettingsWatch extends PeriodicCheck {
     await super.close();
   }
 
-  /** Reads only sysctls, because a whole check also evaluates the firewall's rules. */
+  /**
+   * Wakes the check if forwarding was switched. It reads only sysctls, because a whole check also evaluates
+   * the firewall.
+   */
   async #compareForwarding(): Promise<void> {
     const needs = await this.#options.needs();
     if (needs === null) return;

@@ -5,10 +5,13 @@ import { packagePath } from '../../lib/program/package-path.ts';
 import type { StoreUsage } from '../../linux/systemd/descriptor-store.ts';
 
 const MODULE = 'deploy/selinux/tsflannel.cil';
-/** The only domain that the module has rules for. */
+/** The only SELinux domain that tsflannel's policy module has rules for. */
 const MODULE_DOMAIN = 'unconfined_service_t';
 
-/** `domain` is the agent's SELinux type, or null unless SELinux is enforcing. */
+/**
+ * The problem of a store that has kept too few descriptors, if it has. `domain` is the agent's SELinux type,
+ * or null unless SELinux is enforcing.
+ */
 export function storeProblems(
   { unit, kept, capacity }: StoreUsage,
   offered: number,

@@ -23,7 +23,7 @@ import type { NetworkWithSlice } from '../../services/catalog/container-networks
 
 type Uses = Pick<Catalog, 'settings' | 'services' | 'local'>;
 
-/** False if nothing on this host depends on destination NAT, so that firewalld need not be read. */
+/** Whether anything on this host depends on destination NAT. If not, firewalld need not be read. */
 export function usesNat({ settings }: Uses, nodeId: NodeId): boolean {
   const ports = settings.ports?.list ?? [];
   return settings.balancedNetworks.length > 0 || ports.some((port) => natPorts(port, nodeId).length > 0);
@@ -39,7 +39,7 @@ export function strictProblems(strict: StrictForwarding, uses: Uses, nodeId: Nod
   ];
 }
 
-/** For `why`, about a TCP port of a service address, or a ping. Null if firewalld permits it. */
+/** The conclusion of `why` if firewalld rejects a TCP port of a service address, or a ping; null if it permits that. */
 export function serviceRejection(
   strict: StrictForwarding,
   host: string,
@@ -61,17 +61,23 @@ export function serviceRejection(
   );
 }
 
-/** No service gets the first address of a pool. */
+/** An address that no service gets: the first of the network's pool. */
 function unusedServiceAddress({ range }: Pick<NetworkWithSlice, 'range'>): Ip {
   return cidrBase(servicePool(range));
 }
 
-/** An entry translates the forwarded port, and a target's runtime the published one. */
+/**
+ * The ports that this host translates: the forwarded port on an entry host, and the published port on a
+ * target host.
+ */
 function natPorts(port: ForwardedPort, nodeId: NodeId): readonly PortRange[] {
   return [...(isEntry(port, nodeId) ? [port] : []), ...(isTarget(port, nodeId) ? [targetRange(port)] : [])];
 }
 
-/** Only the administrator knows the ports of services. A forward port for a pool's unused address shows that they are listed. */
+/**
+ * The problem of service addresses that firewalld rejects. Only the administrator knows the ports of services, so a
+ * forward port for a pool's unused address is taken as proof that they are all permitted.
+ */
 function serviceProblems(
   hook: StrictHook | null,
   { settings, services, local }: Uses,

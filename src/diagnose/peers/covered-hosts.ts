@@ -30,7 +30,7 @@ export function coveringNetworks(
   });
 }
 
-/** A Docker network may use a bridge that also has a NIC or a virtual machine. Hosts can then be on it. */
+/** Whether a bridge also has a NIC or a virtual machine, as that of a Docker network may. Hosts can then be on it. */
 function leadsToMachines(bridge: string, { links }: Interfaces): boolean {
   const index = links.find(({ name }) => name === bridge)?.index;
   return links.some(({ master, kind }) => master === index && kind !== 'veth');

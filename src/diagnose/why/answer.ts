@@ -15,7 +15,7 @@ import type { Attempt, Destination, Observations, Query, Sender } from './observ
 import { uncheckedParts } from './sender-faults.ts';
 import { resolve } from './sender-lookup.ts';
 
-/** The causes at an address that leave its name intact. */
+/** The causes that keep a sender from an address, but not from resolving its name. */
 const NAME_INDEPENDENT: readonly string[] = ['port-closed', 'port-filtered', 'policy-denied'];
 /** The results of a ping that say nothing about a UDP port. */
 const OF_PING_ONLY: readonly string[] = [
@@ -57,14 +57,20 @@ function answerName(observations: Observations, sender: Sender, query: Query): W
   return { ...answer, facts: { ...answer.facts, lookup }, conclusion };
 }
 
-/** `expected` is about the address that the name should have. What keeps the sender from it usually hides the name too. */
+/**
+ * The conclusion for a name that does not resolve. `expected` is the answer for the address that the name should have:
+ * what keeps the sender from that address usually hides the name too.
+ */
 function unresolved({ container }: Sender, { name }: Query, expected: WhyAnswer): Conclusion {
   const { kind, code } = expected.conclusion;
   if (kind === 'cause' && !NAME_INDEPENDENT.includes(code)) return expected.conclusion;
   return NETWORK_CAUSES.unresolved(container.name, name, kind === 'works' ? expected.facts.ip : null);
 }
 
-/** A label would open the container that the name has led to by mistake. */
+/**
+ * Replaces the fix of a policy denial if the name clashes. A label would open the container that it has led
+ * to by mistake.
+ */
 function consideringClash({ clash }: Query, conclusion: Conclusion): Conclusion {
   return clash !== null && conclusion.code === 'policy-denied'
     ? { ...conclusion, fix: clashAdvice(clash) }
@@ -105,7 +111,7 @@ function answerAttempt(observations: Observations, attempt: Attempt): WhyAnswer 
   return { facts, conclusion, name, ...(listeners && { listeners }) };
 }
 
-/** The first that fails, with the addresses that work. */
+/** The first answer that fails, with the addresses that work; the first answer if all work. */
 function worstOf(answers: readonly WhyAnswer[]): WhyAnswer | undefined {
   const failed = answers.find(({ conclusion }) => conclusion.kind !== 'works');
   const working = answers

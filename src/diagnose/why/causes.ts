@@ -98,7 +98,7 @@ const SYMPTOMS: readonly (CauseCode | 'unknown')[] = [
   'unknown',
 ];
 
-/** Null if the target is a name that nobody has. */
+/** The first conclusion that applies, with its notes; null if the target is a name that nobody has. */
 export function concludeCase(facts: GatheredFacts): Conclusion | null {
   for (const find of CAUSES) {
     const found = find(facts);
@@ -110,7 +110,10 @@ export function concludeCase(facts: GatheredFacts): Conclusion | null {
   return null;
 }
 
-/** If only some addresses of a name fail, a client that tries them all connects. A service gives it no choice. */
+/**
+ * Whether the outcome depends on the client. If only some addresses of a name fail, a client that tries them all
+ * connects. A service gives it no choice.
+ */
 function dependsOnClient({ answer }: GatheredFacts): boolean {
   return answer?.facts.working !== undefined && answer.service === undefined;
 }
@@ -124,7 +127,10 @@ function loopback(facts: GatheredFacts): Conclusion | null {
   return source !== null && isSenderItself(facts) ? loopbackConclusion(index, target, source, client) : null;
 }
 
-/** For a sender that the runtime does not list, such as a pod. Only its packets to the cluster's addresses can be examined. */
+/**
+ * The conclusion for a sender that the runtime does not list, such as a pod. Only its packets to the cluster's
+ * addresses can be examined.
+ */
 function unlistedSender(facts: GatheredFacts): Conclusion | null {
   const { target, targetHost, source, client, answer } = facts;
   if (source === null || client !== undefined || answer?.facts.client !== undefined) return null;
@@ -132,7 +138,10 @@ function unlistedSender(facts: GatheredFacts): Conclusion | null {
   return needsResolver || hasResult(facts, ['outside']) ? SENDER_INCONCLUSIVE.unlisted(source, target) : null;
 }
 
-/** The probes came from the host, so they do not show what separates the two containers. */
+/**
+ * The conclusion for a client without an address. The probes came from the host, so they do not show what
+ * separates the two containers.
+ */
 function senderWithoutAddress({ index, client, meant, answer }: GatheredFacts): Conclusion | null {
   if (client === undefined || meant === undefined || allAddressesOf(client).length > 0) return null;
   // DNS may have given a host's program another holder of the name.
@@ -160,7 +169,10 @@ function outsideForHost(facts: GatheredFacts): Conclusion | null {
   return NETWORK_INCONCLUSIVE.outsideForHost(target);
 }
 
-/** An agent of 0.4.0, or one that cannot read its runtime, knows only the cluster's networks. */
+/**
+ * The conclusion if the client's agent cannot tell its route. An agent of 0.4.0, or one that cannot read its
+ * runtime, knows only the cluster's networks.
+ */
 function unknownRoute(facts: GatheredFacts): Conclusion | null {
   const { index, target, targetHost, client, answer } = facts;
   if (client === undefined || answer?.facts.from == null) return null;
@@ -174,7 +186,10 @@ function unknownRoute(facts: GatheredFacts): Conclusion | null {
   return isUntested ? NETWORK_INCONCLUSIVE.unknownRoute(client.name, client.node.name) : null;
 }
 
-/** Only the sender's host knows the aliases on its local networks, so the list of containers would mislead. */
+/**
+ * The conclusion for a neighbour's name that does not resolve. Only the sender's host knows the aliases on its
+ * local networks, so the list of containers would mislead.
+ */
 function unresolvedNeighbour({ target, answer }: GatheredFacts): Conclusion | null {
   if (answer === null) return null;
   const { ip, lookup } = answer.facts;
@@ -202,7 +217,7 @@ function outdatedName({ index, target, answer }: GatheredFacts): Conclusion | nu
   return index.misdirection(service.name, active);
 }
 
-/** For an entry of the client's hosts file that hides the container of that name. */
+/** The conclusion for an entry of the client's hosts file that hides the container of that name. */
 function pinnedName({ index, target, client, meant, answer }: GatheredFacts): Conclusion | null {
   if (!answer?.facts.lookup?.isFromHostsFile || client === undefined) return null;
   // Only the sender's host knows the aliases on its local networks.
@@ -220,7 +235,7 @@ function pinnedName({ index, target, client, meant, answer }: GatheredFacts): Co
   return conclusion.kind === 'cause' ? cause('name-outdated', text, fix) : unknown(text, fix);
 }
 
-/** Only the agent of its own host knows a container's address outside the slice. */
+/** The conclusion for a target with a fixed address outside its slice, which only the agent of its own host knows. */
 function fixedAddress(facts: GatheredFacts): Conclusion | null {
   const { index, client, meant, answer } = facts;
   const isUnheld = hasResult(facts, ['no-lease', 'nobody-there']);
@@ -237,7 +252,10 @@ function fixedAddress(facts: GatheredFacts): Conclusion | null {
   return null;
 }
 
-/** A program of a host can rely only on full names, and on a named network only on that with the network. */
+/**
+ * The conclusion for a name that a client with host networking may not resolve. Such a client can rely only
+ * on full names, and on a named network only on the name that includes the network.
+ */
 function nameForHost(facts: GatheredFacts): Conclusion | null {
   const { index, target, client, answer } = facts;
   if (client?.state !== 'running' || !usesHostNetwork(client)) return null;
@@ -254,7 +272,10 @@ function nameForHost(facts: GatheredFacts): Conclusion | null {
   };
 }
 
-/** A DNS server would give the client an address to which it has no route. */
+/**
+ * The conclusion for a host's name and a client that has only internal networks. A DNS server would only give
+ * it an address to which it has no route.
+ */
 function hostBeyondInternal(facts: GatheredFacts): Conclusion | null {
   const { target, targetHost, client } = facts;
   const network = client?.networks[0];
@@ -298,7 +319,7 @@ function unresolvedName(facts: GatheredFacts): Conclusion | null {
   return client && mayBeAlias ? NETWORK_INCONCLUSIVE.unknownAliases(conclusion, client.name) : conclusion;
 }
 
-/** For a name that no listed container has, but another may. */
+/** The conclusion for a name that no listed container has, although an unlisted one may. */
 function unlistedName(facts: GatheredFacts): Conclusion | null {
   const { index, target, client, answer } = facts;
   if (!isNobody(facts)) return null;
@@ -312,7 +333,7 @@ function isNobody(facts: GatheredFacts): boolean {
   return isUnresolved(facts) && facts.meant === undefined && facts.targetHost === undefined;
 }
 
-/** No other name would help a sender that has lost its network. */
+/** The agent's conclusion if the sender has lost its network, because no other name would then help. */
 function cutOffSender(facts: GatheredFacts): Conclusion | null {
   const isMisplaced = facts.client?.networks.some(({ outsideSlice }) => outsideSlice !== undefined);
   const isCutOff =
@@ -320,7 +341,10 @@ function cutOffSender(facts: GatheredFacts): Conclusion | null {
   return isCutOff ? packets(facts) : null;
 }
 
-/** Opening the way to the namesake would be the wrong fix. */
+/**
+ * Advises the exact name if the target leads to a namesake of the project's own container. Opening the way to
+ * the namesake would be the wrong fix.
+ */
 function shadowedName(facts: GatheredFacts): Conclusion | null {
   const { target, answer } = facts;
   const own = answer?.facts.lookup?.shadowed;
@@ -335,7 +359,10 @@ function strayDependency(facts: GatheredFacts): Conclusion | null {
   return { ...answer.conclusion, fix: missingServiceFix(target) };
 }
 
-/** The same, for a name that the client's project has on another host, or on a container that is down. */
+/**
+ * Corrects the conclusion if the name leads to another project, although the client's project has it on
+ * another host, or on a container that is down.
+ */
 function nameOfOtherProject(facts: GatheredFacts): Conclusion | null {
   const { index, target, client, answer } = facts;
   const project = client?.project;
@@ -360,7 +387,7 @@ function nameOfOtherProject(facts: GatheredFacts): Conclusion | null {
   return { ...conclusion, fix: exactNameAdvice(exactName) };
 }
 
-/** For an address that a container has on a local network of another host than the client's. */
+/** The conclusion for an address that a container has on a local network of another host than the client's. */
 function addressOfOtherHost(facts: GatheredFacts): Conclusion | null {
   const { index, client, answer } = facts;
   if (client === undefined || answer?.facts.owner.kind !== 'outside') return null;
@@ -392,7 +419,7 @@ function noCommonNetwork(facts: GatheredFacts): Conclusion | null {
   return completeJoinAdvice(separated(client, server, index.containers), facts, server);
 }
 
-/** For the server's address on a network that the client is not on, while they share another. */
+/** The conclusion for the server's address on a network that the client is not on, while they share another. */
 function addressOnOtherNetwork(facts: GatheredFacts): Conclusion | null {
   const { client, answer } = facts;
   const server = examinedContainer(facts);
@@ -407,7 +434,10 @@ function addressOnOtherNetwork(facts: GatheredFacts): Conclusion | null {
   return cause('networks-isolated', text, `Use ${isNameless ? common.addresses[0] : server.name}.`);
 }
 
-/** A paused container even accepts connections. A failing health check keeps nobody from connecting. */
+/**
+ * The conclusion if the server's state explains the result. A paused container even accepts connections. A
+ * failing health check keeps nobody from connecting.
+ */
 function containerState(facts: GatheredFacts): Conclusion | null {
   const server = examinedContainer(facts);
   if (server === undefined) return null;
@@ -417,7 +447,10 @@ function containerState(facts: GatheredFacts): Conclusion | null {
   return seemsToWork || hasResult(facts, SYMPTOMS) ? fault : null;
 }
 
-/** Each probe reaches one of the two containers by chance, so its success or failure means nothing. */
+/**
+ * The conclusion if an end shares its MAC with another container. Each probe then reaches one of the two by
+ * chance, so its result means nothing.
+ */
 function sharedMac(facts: GatheredFacts): Conclusion | null {
   const { client, answer } = facts;
   if (answer === null || !(answer.conclusion.kind === 'works' || hasResult(facts, SYMPTOMS))) return null;
@@ -430,7 +463,7 @@ function sharedMacAt(container: Container | undefined, ip: Ip | null): Conclusio
   return other === undefined ? null : containerWithSharedMac(container, other);
 }
 
-/** For a running container whose address its own host does not find on the bridge. */
+/** The conclusion for a running container whose address its own host does not find on the bridge. */
 function detachedEnd(facts: GatheredFacts): Conclusion | null {
   const { client, answer } = facts;
   if (answer === null) return null;
@@ -460,7 +493,10 @@ function refusedPort(facts: GatheredFacts): Conclusion | null {
   return hasResult(facts, ['port-closed']) ? refusal(server, answer.facts.ip, port, answer.listeners) : null;
 }
 
-/** Publishing it on all addresses would open it to the LAN, and an egress exception would not reach it. */
+/**
+ * Advises the container's own name and port if its published port refuses the client. Publishing it on all
+ * addresses would open it to the LAN, and an egress exception would not reach it.
+ */
 function refusedPublishedPort(facts: GatheredFacts): Conclusion | null {
   const { client, answer } = facts;
   const published = publishedOnTarget(facts, 'tcp');

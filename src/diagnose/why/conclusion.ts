@@ -20,7 +20,10 @@ import type { Conclusion, HostView, PacketTrace, WhyObservations } from '../../a
 import { ipFamily } from '../../lib/net/ip.ts';
 import { conntrackFault, isConntrackNearlyFull } from '../host/conntrack.ts';
 
-/** `outage` is the diagnosis of the peer that holds the address; null unless all paths to it have failed. */
+/**
+ * Concludes whether the address is reachable, and if not, why. `outage` is the diagnosis of the peer that
+ * holds the address; null unless all paths to it have failed.
+ */
 export function conclude(facts: WhyObservations, outage: PeerFault | null = null): Conclusion {
   const { host, here, there } = facts;
   const views = [here, there?.kind === 'view' ? there.view : null].filter((view) => view !== null);

@@ -43,7 +43,10 @@ export function serverFault(facts: GatheredFacts): Conclusion | null {
   return refusal(server, answer.facts.ip, port, answer.listeners);
 }
 
-/** A cause names one address outside its slice, but the connection needs those of both ends to be corrected. */
+/**
+ * Extends the advice if both ends have a fixed address outside their slice. A cause names only one, but the
+ * connection needs both corrected.
+ */
 export function withBothFixedAddresses(conclusion: Conclusion, facts: GatheredFacts): Conclusion {
   const { index, target, client, meant } = facts;
   if (conclusion.code !== 'container-outside-slice' || client === undefined) return conclusion;

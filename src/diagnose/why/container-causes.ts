@@ -11,7 +11,10 @@ import { commonNetwork } from '../connections/name-scope.ts';
 import { clusterNetworkOf, outsideCluster, usesHostNetwork } from '../connections/separation.ts';
 import { DOCKER_DNS } from './sender-lookup.ts';
 
-/** For localhost as the target. `source` is the sender as it was given, and `client` the owner of its network. */
+/**
+ * The conclusion for localhost as the target. `source` is the sender as it was given, and `client` the owner of
+ * its network.
+ */
 export function loopbackConclusion(
   index: ContainerIndex,
   target: string,

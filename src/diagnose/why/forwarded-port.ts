@@ -95,7 +95,10 @@ function failureText({ name, result }: TargetConnection): string {
     : `Target host ${name} does not respond to a connection`;
 }
 
-/** For a port of which the host forwards only the other protocol. `ofAddress` is the conclusion about the host's own port. */
+/**
+ * The conclusion for a port of which the host forwards only the other protocol. `ofAddress` is the conclusion about the
+ * host's own port.
+ */
 export function concludeOtherProtocol(
   { entry, status }: PortExamination,
   asked: PortRange,
@@ -121,7 +124,10 @@ const SENDER_CAUSES: readonly CauseCode[] = [
   'peer-silent',
 ];
 
-/** For `--from` and `--host`. `ofSender` is the conclusion about the entry's address. */
+/**
+ * The conclusion for a forwarded port with `--from` or `--host`. `ofSender` is the conclusion about the
+ * entry's address.
+ */
 export function concludePortFrom(examination: PortExamination, ofSender: Conclusion): Conclusion {
   if (SENDER_CAUSES.some((code) => code === ofSender.code)) return ofSender;
   const ofPort = concludePort(examination);

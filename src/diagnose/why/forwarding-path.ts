@@ -12,13 +12,13 @@ import type { Endpoint, Route } from '../topology/topology.ts';
 /** What the sender's host does with the first packet. */
 export interface ForwardingPath {
   readonly route: Route;
-  /** `published`: the destination is a port of this host that NAT passes on to a container. */
+  /** Where the packet goes. `published`: the destination is a port of this host that NAT passes on to a container. */
   readonly kind: 'bridged' | 'host' | 'published' | 'forwarded';
   /** The container of this host that would get the packet. */
   readonly receiver: Endpoint | undefined;
   /** The runtime's network that has the address in its subnet, and to which the host routes it. */
   readonly entered?: EngineNetwork | undefined;
-  /** By the rules of other programs, Docker's among them. */
+  /** The verdict of other programs' firewall rules, Docker's among them. */
   readonly firewall: Evaluation;
 }
 
@@ -43,7 +43,7 @@ export function forwardingFault(
   return CAUSES.firewall(place, firewall.rule, port);
 }
 
-/** For a packet without a `forwardingFault`, after the probes. */
+/** The conclusion from the probes, for a packet without a `forwardingFault`. */
 export function concludeForwarding(facts: WhyObservations, path: ForwardingPath): Conclusion {
   const { host, ip, ping, port } = facts;
   const { route, kind, receiver, entered, firewall } = path;

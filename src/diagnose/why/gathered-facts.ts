@@ -10,7 +10,7 @@ import { claimsName, commonNetwork } from '../connections/name-scope.ts';
 export interface Question {
   /** The containers of all hosts. */
   readonly index: ContainerIndex;
-  /** Why they could not be listed; null if they were. */
+  /** Why the containers could not be listed; null if they were. */
   readonly listFailure: string | null;
   /** An address, or a name in lower case. */
   readonly target: string;
@@ -69,7 +69,7 @@ export function strayDependencyText(facts: GatheredFacts): string | null {
   return `Project ${client.project} has no "${target}", so the name leads to ${server.name} of another application.`;
 }
 
-/** On all its networks, those of the cluster first. */
+/** A container's addresses on all its networks, those of the cluster first. */
 export function allAddressesOf({ networks }: Container): readonly Ip[] {
   return networks.flatMap(({ addresses, outsideSlice }) =>
     outsideSlice ? [outsideSlice.address] : addresses,

@@ -11,7 +11,7 @@ import { readRules } from './trace.ts';
 const IPVS_DEVICE = 'kube-ipvs0';
 const NFT_MAPS: readonly string[] = ['service-ips', 'no-endpoint-services'];
 
-/** False if the rules cannot be read. Throws KernelError. */
+/** Whether kube-proxy translates the address; false if the rules cannot be read. Throws KernelError. */
 export async function isKubernetesService(system: System, ip: Ip): Promise<boolean> {
   using kernel = system.openForwardingLookup();
   const { addresses } = await kernel.links();
@@ -30,7 +30,7 @@ export async function isKubernetesService(system: System, ip: Ip): Promise<boole
   return found.includes(true);
 }
 
-/** Lists one map of kube-proxy, because the ruleset is read without the elements of maps. */
+/** Whether one map of kube-proxy has the address. It is listed here, because the ruleset is read without elements. */
 async function isInMap({ exec }: System, map: string, ip: Ip): Promise<boolean> {
   const family = ipFamily(ip) === 4 ? 'ip' : 'ip6';
   try {

@@ -39,8 +39,8 @@ export function separation(
 }
 
 /**
- * Adds to the conclusion about this host's containers, of which it may have none, what holds for its programs. `command`
- * gives the host access, and is null if it has access.
+ * Adds what holds for this host's own programs to the conclusion about its containers, of which it may have none.
+ * `command` gives the host access, and is null if it has access.
  */
 export function forHost(
   { ip, ping, port }: WhyObservations,

@@ -126,7 +126,10 @@ function severalProjects({ index, target, client, answer }: GatheredFacts): stri
   return `Note that several Compose projects have a ${target} on network ${network} (${list(projects)}), so ${client.name} may reach the wrong one.`;
 }
 
-/** The two may be on different networks, so that each has its own clients. */
+/**
+ * Notes a second or misplaced copy of a service with data. Two copies may be on different networks, each with
+ * its own clients.
+ */
 function secondCopy(facts: GatheredFacts): string | null {
   const server = examinedContainer(facts) ?? facts.meant;
   if (server === undefined) return null;
@@ -141,7 +144,10 @@ function secondCopy(facts: GatheredFacts): string | null {
   return `Service ${service} of project ${project} runs on ${hosts} with its own data. The last spread on ${node.name} placed it on ${placedOn}; see "tsflannel status" there.`;
 }
 
-/** Clustered software that looks for its peers under such a name forms one island on each host. */
+/**
+ * Notes the replicas on other hosts that the runtime's response hides. Clustered software that looks for its
+ * peers under such a name forms one island on each host.
+ */
 function hiddenReplicas(facts: GatheredFacts): string | null {
   const { index, target, client, answer } = facts;
   const server = examinedContainer(facts);
@@ -202,7 +208,10 @@ function unconfirmedAddress(facts: GatheredFacts, { kind }: Conclusion): string 
   return `${holder.node.name} has not confirmed that ${holder.name} still has this address.`;
 }
 
-/** A stopped container has no DNS name, so without a sender the name may have led to another application's. */
+/**
+ * Notes a faulty container of another application that has the same name. A stopped container has no DNS name,
+ * so without a sender the name may have led to another application's.
+ */
 function stoppedNamesake(facts: GatheredFacts): string | null {
   const { index, target, source } = facts;
   const examined = examinedContainer(facts);
@@ -233,7 +242,7 @@ function missingList({ listFailure }: GatheredFacts): string | null {
   return listFailure === null ? null : `The state of the containers was not checked: ${listFailure}`;
 }
 
-/** A firewall may pass ICMP and nothing else. */
+/** Notes that only a ping was tested, because a firewall may pass ICMP and nothing else. */
 function onlyPing({ port, answer }: GatheredFacts, { kind }: Conclusion): string | null {
   if (kind !== 'works' || port !== undefined || !answer?.facts.ping?.answered) return null;
   return 'Only a ping was tested; add :PORT to test a TCP connection.';

@@ -54,7 +54,10 @@ function trafficOf({ port, udpPort }: Connection): Traffic {
   return port === undefined ? PING : { protocol: 'tcp', port };
 }
 
-/** No address stands for all containers of this host, so the test needs one that the server accepts. */
+/**
+ * The verdict without `--from`. No address stands for all containers of this host, so the test needs one that
+ * the server accepts.
+ */
 function withoutSender(
   network: PolicyNetwork,
   server: ContainerIdentity,

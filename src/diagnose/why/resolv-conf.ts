@@ -6,7 +6,7 @@ export interface ResolvConf {
   readonly nameservers: readonly Ip[];
   /** Set if a server is on a line that only some libraries accept. */
   readonly isIrregular: boolean;
-  /** Only valid domains, so they are fit to be printed. */
+  /** The search domains; only valid ones, so that they are safe to print. */
   readonly searchDomains: readonly string[];
   /** A name with fewer dots is looked up in the search domains first. */
   readonly ndots: number;
@@ -16,7 +16,10 @@ export interface ResolvConf {
   readonly lacksUpstream: boolean;
 }
 
-/** glibc ignores a line that is indented, or has a carriage return or a comment directly after the address. */
+/**
+ * Matches the servers that glibc accepts. It ignores a line that is indented, or has a carriage return or a
+ * comment directly after the address.
+ */
 const REGULAR_SERVER: RegExp = /(?<=^|\n)nameserver[ \t]+([^ \t\n%]+)/g;
 const TCP_OPTION: RegExp = /^options(?=[ \t])[^#;\r\n]*[ \t]use-vc(?!\S)/m;
 const NO_UPSTREAM: RegExp = /^# NO EXTERNAL NAMESERVERS DEFINED$/m;
@@ -35,7 +38,7 @@ export function parseResolvConf(text: string): ResolvConf {
   };
 }
 
-/** The domains in which a name is looked up before it is as it stands. */
+/** The domains in which a name is looked up before it is looked up as it is. */
 export function domainsTriedFirst({ searchDomains, ndots }: ResolvConf, name: string): readonly string[] {
   const dots = name.split('.').length - 1;
   return dots < ndots ? searchDomains : [];

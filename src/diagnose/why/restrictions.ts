@@ -45,7 +45,10 @@ function unconfirmedAddress({ catalog }: HostState, { ip, from }: Connection): C
   return NETWORK_CAUSES.unconfirmed(network.name, from, ip, closure.hostName);
 }
 
-/** While the list of the receiver's host does not arrive, a denial or silence may have that cause instead. */
+/**
+ * Qualifies a denial or an unknown result while the container list of the receiver's host does not arrive,
+ * which may be the real cause.
+ */
 export function consideringMissingList({ catalog }: HostState, ip: Ip, conclusion: Conclusion): Conclusion {
   const host = catalog && hostWithoutList(catalog, ip);
   if (host === null || (conclusion.kind !== 'unknown' && conclusion.code !== 'policy-denied'))
@@ -57,12 +60,12 @@ export function consideringMissingList({ catalog }: HostState, ip: Ip, conclusio
   return { ...conclusion, text: `${conclusion.text} ${withoutListText(host)}`, fix };
 }
 
-/** Of any host's slice. */
+/** Whether the address is the gateway of any host's slice. */
 function isGateway({ range }: NetworkWithSlice, ip: Ip): boolean {
   return cidrContains(range, ip) && ip === gatewayOf(cidrOf(ip, sliceLength(range)));
 }
 
-/** The limit of the sender's named network, if the address is not that of a container. */
+/** The egress limit of the sender's named network, if the address is not that of a container. */
 function leftNetwork(
   { catalog, ranges, addresses }: HostState,
   { ip, from }: Connection,

@@ -26,7 +26,7 @@ export function lostNetwork({ topology, container, stack }: Sender, ip: Ip | nul
   return SENDER_CAUSES.lostRoute(container.name, owner.name, ip);
 }
 
-/** For an end of the connection whose address lies outside this host's slice; null if neither does. */
+/** The conclusion for an end of the connection whose address lies outside this host's slice; null if neither does. */
 export function fixedAddressFault(
   host: HostState,
   topology: Topology,

@@ -24,11 +24,11 @@ export interface Resolution {
 type Host = Pick<HostState, 'addresses' | 'filtersBridges'>;
 
 export const DOCKER_DNS: Ip = toIp('127.0.0.11');
-/** Podman's DNS server responds for it as for the bare name. */
+/** The search domain for which Podman's DNS server responds as for the bare name. */
 const PODMAN_DOMAIN = 'dns.podman';
 /** Where queries go if resolv.conf names no server. */
 const DEFAULT_SERVER: Ip = toIp('127.0.0.1');
-/** Only ASCII white space separates the words of a hosts file. */
+/** A word of a hosts file. Only ASCII white space separates words. */
 const WORD: RegExp = /[^ \t\r\v\f]+/g;
 const NOTHING: Lookup = { resolver: 'cluster', addresses: [] };
 const UNKNOWN: Lookup = { resolver: 'unknown', addresses: [] };
@@ -71,7 +71,7 @@ export function upstreamServers(host: Host, sender: Sender): readonly Ip[] {
   return sender.resolvConf?.nameservers.length ? sender.resolvConf.nameservers : [DEFAULT_SERVER];
 }
 
-/** An entry of either family ends the search. */
+/** The resolution of a name that the hosts file lists. An entry of either family ends the search. */
 function fromHostsFile(sender: Sender, name: string, listed: readonly Ip[], family: Family): Resolution {
   const preferred = usable(listed, family);
   const addresses = preferred.length > 0 ? preferred : listed.slice(0, LOOKUP_ADDRESSES_MAX);
@@ -120,7 +120,7 @@ function fromServers(host: Host, sender: Sender, query: Query, family: Family): 
   };
 }
 
-/** Why the sender may not query that server for the name as it stands; null if it does. */
+/** The conclusion if resolv.conf may keep the sender from querying its server for the name as given; otherwise null. */
 function unclearResolvConf(host: Host, sender: Sender, query: Query): Conclusion | null {
   const { topology, container, resolvConf } = sender;
   if (resolvConf === null) return null;
@@ -169,7 +169,10 @@ function beyondRuntime(host: Host, sender: Sender, query: Query): Resolution {
   return { lookup, obstacle: obstacleOf(sender, query) };
 }
 
-/** A library goes on to any further server when Docker's fails. */
+/**
+ * Whether Docker's DNS server is the sender's only one. Otherwise its library goes on to the next when
+ * Docker's fails.
+ */
 function hasOnlyDockerDns(host: Host, sender: Sender): boolean {
   return sender.topology.isDocker && asksRuntime(host, sender) && sender.resolvConf?.nameservers.length === 1;
 }
@@ -190,7 +193,10 @@ function asksRuntime(host: Host, sender: Sender): boolean {
   return first !== undefined && isRuntimeServer(host, sender, first);
 }
 
-/** Only user-defined networks have one. Podman's listens on the host's address in each. */
+/**
+ * Whether `server` is the runtime's DNS server. Only user-defined networks have one, and Podman's listens on
+ * the host's address in each.
+ */
 function isRuntimeServer(host: Host, { topology, container }: Sender, server: Ip): boolean {
   if (!topology.hasRuntimeDns(container)) return false;
   if (topology.isDocker) return server === DOCKER_DNS;

@@ -10,7 +10,10 @@ type HostAddresses = Pick<HostState, 'addresses'>;
 
 const RUNTIME_DEVICE: RegExp = /^eth\d+$/;
 
-/** The runtime's route stands in if the routing table is not known. */
+/**
+ * The route that a container uses for `ip`, or why it has none. If its routing table is unknown, the route
+ * that the runtime gave it stands in.
+ */
 export function routeOf(host: HostAddresses, sender: Sender, ip: Ip): Route | NoRoute {
   const { topology, container, stack } = sender;
   const expected = topology.routeTo(container, ip);
@@ -32,13 +35,16 @@ export function routeOf(host: HostAddresses, sender: Sender, ip: Ip): Route | No
   return isContainer ? 'custom' : { ...toHop, isOnLink: false };
 }
 
-/** On a bridge where the host has an address, any other gateway is a container, even if that has stopped. */
+/**
+ * Whether `gateway` is a container rather than the host. On a bridge where the host has an address, any other
+ * gateway is a container, even a stopped one.
+ */
 function bypassesHost(host: HostAddresses, { device, subnets }: EngineNetwork, gateway: Ip): boolean {
   const isOnNetwork = host.addresses.some(({ ip }) => subnets.some((subnet) => cidrContains(subnet, ip)));
   return device !== null && isOnNetwork && !hasAddress(host, gateway);
 }
 
-/** Whether it has none of the interfaces that the runtime lists, as a sidecar after a restart of its owner. */
+/** Whether the sender has none of the interfaces that the runtime lists, as a sidecar after a restart of its owner. */
 export function isStranded({ topology, container, stack }: Sender): boolean {
   const expected = topology.endpointsOf(container).flatMap(({ addresses }) => addresses);
   if (stack === null || expected.length === 0) return false;

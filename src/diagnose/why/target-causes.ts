@@ -35,7 +35,10 @@ export function absentHost({ index, targetHost, answer }: GatheredFacts): Conclu
   return host.offline || ping?.answered === false ? hostAbsence(host) : null;
 }
 
-/** For a host's name that DNS withholds. The agent has examined the host's subnet instead, which the client never meant. */
+/**
+ * The conclusion for a host's name that DNS withholds. The agent has examined the host's subnet instead, which the
+ * client never meant.
+ */
 export function unresolvedHost({ target, targetHost, answer }: GatheredFacts): Conclusion | null {
   if (targetHost === undefined || answer?.facts.lookup?.addresses.length !== 0) return null;
   if (answer.conclusion.code !== 'networks-isolated') return null;

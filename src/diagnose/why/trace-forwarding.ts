@@ -28,7 +28,7 @@ export interface ForwardingQuery {
   readonly port: number | undefined;
 }
 
-/** Returns an errno if the kernel does not route the packet. Throws KernelError. */
+/** The path of the packet on this host, or an errno if the kernel does not route it. Throws KernelError. */
 export async function traceForwarding(
   system: System,
   topology: Topology,
@@ -60,7 +60,10 @@ export async function traceForwarding(
   };
 }
 
-/** Docker serves a published port to some bridges by NAT, and to others by a program of the host. */
+/**
+ * Traces a packet for one of this host's addresses. Docker serves a published port to some bridges by NAT,
+ * and to others by a program of the host.
+ */
 function toHost(topology: Topology, rules: Ruleset | null, packet: Packet): Omit<ForwardingPath, 'route'> {
   if (rules === null) return { kind: 'host', receiver: undefined, firewall: UNREAD };
   if (isPublished(topology, packet) && !rules.iptables.some((tables) => tables.get('nat')?.has('DOCKER')))

@@ -24,7 +24,7 @@ import { IPTABLES } from '../../../linux/firewall/iptables/iptables-text.ts';
 import type { IptablesRecord } from '../host-record.ts';
 
 export const LAN_GUIDE = 'docs/guides/lan.md';
-/** A host with more interfaces for clients gets the advice without commands. */
+/** The most commands in the advice. A host with more interfaces for clients gets the advice without commands. */
 const COMMANDS_MAX = 8;
 /** The kinds of a VPN's interface. A veth leads to a VPN in a network namespace of its own. */
 const VPN_KINDS: readonly (string | null)[] = ['tun', 'wireguard', 'veth'];
@@ -63,7 +63,7 @@ export function closingStep(gateway: OpenGateway): string {
   return `To keep out those on ${names.join(' and ')}, run ${commands}, also at each boot. Published ports stay open. This note remains, because doctor does not see such a drop.${others}`;
 }
 
-/** Leaves out the interfaces on which a drop could cut off members or containers. */
+/** The interfaces that may lead to clients, without those on which a drop could cut off members or containers. */
 function candidatesOf({
   config,
   family,

@@ -113,7 +113,7 @@ export function evaluateAgent({ agent, membership, runDir }: HostRecord): Verdic
   }
 }
 
-/** A note, because a unit of the user's may start the agent instead. */
+/** Notes that the service is disabled. That is no problem, because a unit of the user's may start the agent instead. */
 export function bootNotes({ isServiceDisabled }: HostRecord): readonly string[] {
   return isServiceDisabled
     ? ['the service is disabled, so it does not start at boot. Run "systemctl enable tsflannel".']

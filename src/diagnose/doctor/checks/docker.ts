@@ -42,7 +42,10 @@ export function isLeaseTaken({ engine, kernel, snapshot }: HostRecord): boolean 
   return isHeldByOtherRuntime({ interfaces: kernel.value.state, engineNetworks }, subnetsOf(snapshot.own));
 }
 
-/** Names the same cause for a Docker that is started by hand or by a script, whose options no file tells. */
+/**
+ * Notes why a stopped Docker cannot start with a `--bip` in the subnet of the network `tsflannel`. This is
+ * for a Docker that is started by hand or by a script, whose options are in no file.
+ */
 export function engineNotes(record: HostRecord): readonly string[] {
   const subnet = networkSubnet(record);
   if (subnet === undefined || !isStopped(record) || record.bip !== undefined) return [];
@@ -51,7 +54,10 @@ export function engineNotes(record: HostRecord): readonly string[] {
   ];
 }
 
-/** dockerd exits at its start if docker0's subnet overlaps another of its networks. */
+/**
+ * The problem of a `--bip` that overlaps the network `tsflannel`, with which dockerd exits at its start;
+ * otherwise null.
+ */
 function takenBip(record: HostRecord): Problem | null {
   const { bip } = record;
   const subnet = networkSubnet(record);

@@ -85,7 +85,7 @@ function isolationTable({ nftables }: FirewallRecord): readonly Problem[] {
   ];
 }
 
-/** On a host that lacks something of iptables, the routing filter may be in either tool. */
+/** Reports a missing routing filter on a host that lacks a part of iptables, where the filter may be in either tool. */
 function routingFilter({ iptables, nftables }: FirewallRecord, family: Family): readonly Problem[] {
   const tables = iptables.find((each) => each.family === family);
   if (!tables?.lacks || !tables.needsRoutingFilter || FROM_LAN_CHAIN in tables.filter) return [];

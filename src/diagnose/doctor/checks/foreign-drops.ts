@@ -38,7 +38,7 @@ import { bridgedNetworks } from '../named-networks.ts';
 
 /** The most peers for which packets are followed. Each packet costs a pass over the rules. */
 const PEERS_MAX = 32;
-/** The same for each interface of each named network. */
+/** The most peers for which packets are followed on each interface of each named network. */
 const NAMED_PEERS_MAX = 8;
 
 /** The container network and this host's subnet, in one address family. */
@@ -59,7 +59,10 @@ interface NetworkSides {
   readonly marks: Marks;
 }
 
-/** One problem for each rule. `needsRepair` says that tsflannel's iptables rules are missing or out of order. */
+/**
+ * The problems of foreign rules that drop container traffic, one for each rule. `needsRepair` says that
+ * tsflannel's iptables rules are missing or out of order.
+ */
 export function foreignDrops(
   record: HostRecord,
   firewall: FirewallRecord,

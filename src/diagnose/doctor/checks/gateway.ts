@@ -47,7 +47,10 @@ export function gatewayNotes(record: HostRecord): readonly string[] {
   return [...new Set(notes)];
 }
 
-/** Null for a host that is no gateway, and without the main table, which the firewall check reports. */
+/**
+ * Reads the gateway's state in one family. Null if the host is no gateway, or lacks the main table, which the
+ * firewall check reports.
+ */
 function readGateway(
   { firewall, kernel }: HostRecord,
   config: FirewallConfig,

@@ -128,7 +128,10 @@ export function evaluateSubnet(record: HostRecord): Verdict {
   ];
 }
 
-/** A running agent reports these itself, and also knows whether the host uses CNI. */
+/**
+ * The problems of broken bridges while no agent runs. An agent reports them itself, and also knows whether
+ * the host uses CNI.
+ */
 function brokenBridgeProblems({ agent, snapshot, kernel, engine }: HostRecord): readonly Problem[] {
   const ranges = containerNetwork(snapshot);
   if (agent.state === 'running' || ranges === null || isUnknown(kernel) || isUnknown(engine)) return [];

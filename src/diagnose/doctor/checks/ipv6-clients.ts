@@ -38,7 +38,10 @@ export function ipv6ClientNotes({ engine, firewall }: HostRecord): readonly stri
   ];
 }
 
-/** Without ip6tables, which is off by default before Docker 27, Docker also relays to a container that has IPv6. */
+/**
+ * Whether Docker may have ip6tables on. Without ip6tables, which is off by default before Docker 27, Docker also
+ * relays to a container that has IPv6.
+ */
 function mayUseIp6tables(firewall: HostRecord['firewall']): boolean {
   if (isUnknown(firewall)) return true;
   return firewall.value.iptables.some(({ family, filter }) => family === 6 && 'DOCKER' in filter);

@@ -3,7 +3,7 @@ import { subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import { isOnLease } from '../../../runtime/networks/problems.ts';
 import { type HostRecord, isUnknown } from '../host-record.ts';
 
-/** On the default bridge, this shows dockerd's `--ip-masq`. */
+/** The network option that shows dockerd's `--ip-masq` on the default bridge. */
 const MASQUERADE_OPTION = 'com.docker.network.bridge.enable_ip_masquerade';
 
 export function masqueradeNotes({ engine, options, snapshot }: HostRecord): readonly string[] {

@@ -40,7 +40,10 @@ function olderByVersion({ versions = [], status }: AgentRecord & { state: 'runni
     .map(({ id, name }) => (id === status.node.id ? THIS_HOST : name));
 }
 
-/** A probe learns the feature level even of a host with which this host's agent has no session. */
+/**
+ * The hosts with a lower feature level than the newest. A probe learns the level even of a host with which
+ * this host's agent has no session.
+ */
 function olderByFeatureLevel(contacts: readonly Contact[]): readonly string[] {
   const hosts = [{ name: THIS_HOST, featureLevel: FEATURE_LEVEL }, ...contacts];
   const newest = Math.max(...hosts.map(({ featureLevel }) => featureLevel ?? 0));
