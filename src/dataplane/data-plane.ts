@@ -55,7 +55,7 @@ export interface DataPlaneOptions extends FirewallPassOptions {
   readonly onChange: () => void;
   /** Opens sockets for probes. By default these are raw sockets in the network namespace of this process. */
   readonly openProbeSocket?: OpenProbeSocket;
-  /** Without them, paths are probed with pings only. */
+  /** The sockets for agent probes. Without them, paths are probed with pings only. */
   readonly agentProbeSockets?: AgentProbeSockets;
 }
 
@@ -262,7 +262,7 @@ export class DataPlane implements AsyncDisposable {
     return this.#desired.devices.some(({ name }) => name === TRANSIT_DEVICE);
   }
 
-  /** The addresses of an entry that reply by a routing table of their own. */
+  /** The addresses of an entry host that reply by a routing table of their own. */
   get sourceRoutes(): readonly SourceRoute[] {
     return this.#pass.sourceRoutes.current;
   }

@@ -40,7 +40,7 @@ export interface FirewallPassOptions {
   readonly nodeId: NodeId;
   readonly kernel: Kernel;
   readonly firewall: Firewall;
-  /** Left out where the kernel is simulated. */
+  /** The eBPF fast path; left out where the kernel is simulated. */
   readonly fastPath?: FastPath;
   readonly macStore: MacStore;
   /** The owner of the firewall's nftables tables. Left out where the kernel is simulated. */
@@ -229,8 +229,8 @@ export class FirewallPass {
   }
 
   /**
-   * A VXLAN device is created only once its family's main table exists. This applies the rules again after
-   * that, because the new device needs its sysctls and rules before the agent is ready.
+   * Applies the rules again for new VXLAN devices. Such a device is created only once its family's main table
+   * exists, and needs its sysctls and rules before the agent is ready.
    */
   async #coverNewDevices(): Promise<void> {
     await this.#context.settleRoutes();
@@ -331,7 +331,7 @@ export class FirewallPass {
     this.#config = config;
   }
 
-  /** The fast path's packets bypass the rules, so it is off while an address family has none. */
+  /** Applies the fast path. Its packets bypass the firewall's rules, so it is off while an address family has none. */
   async #applyFastPath(config: FirewallConfig | null): Promise<void> {
     const { firewall, fastPath } = this.#options;
     const failures = new Failures();

@@ -24,7 +24,7 @@ export interface HostState {
   readonly keyPair: TunnelInput['keyPair'];
   /** The selected paths by subnet of the peer. */
   readonly paths: ReadonlyMap<Cidr, SelectedPath>;
-  /** Left out if every direct path leads to a public address. */
+  /** The local addresses of peers; left out if every direct path leads to a public address. */
   readonly localAddresses?: LocalAddresses;
   /** The next hops of the peers on our L2, whether or not the configuration has direct paths. */
   readonly onLink: ReadonlySet<Ip>;
@@ -39,13 +39,13 @@ export interface HostState {
   readonly masqueradesPods?: boolean;
   /** Subnets of peers for which the packets are counted. */
   readonly counted: readonly Cidr[];
-  /** Left out on a host that takes part in no named network. */
+  /** The state of named networks; left out on a host that takes part in none. */
   readonly named?: NamedState;
   /** The address families in which the firewall cannot check who sends. Left out if there are none. */
   readonly unfiltered?: readonly Family[];
   /** True while the tunnel for forwarded ports lacks its table, and so must not exist. */
   readonly isTransitUnfiltered?: boolean;
-  /** The addresses of an entry that reply by a routing table of their own. */
+  /** The addresses of an entry host that reply by a routing table of their own. */
   readonly sourceRoutes?: readonly SourceRoute[];
   readonly options: Pick<
     AgentOptions,

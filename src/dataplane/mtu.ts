@@ -5,7 +5,7 @@ import { vxlanMtu } from './tunnels/vxlan.ts';
 
 type MtuInput = Pick<LeaseSnapshot<NetworkConfig>, 'config' | 'keepsFlannelMtu'>;
 
-/** flanneld leaves room for an outer IPv6 header in both families. */
+/** What flanneld subtracts for WireGuard. It leaves room for an outer IPv6 header in both families. */
 const FLANNEL_WIREGUARD_OVERHEAD_BYTES = 80;
 
 /**
@@ -20,7 +20,10 @@ export function containerMtu({ config, keepsFlannelMtu }: MtuInput, linkMtu: num
   return Math.min(...networkFamilies(config).map((family) => vxlanMtu(backend, family, linkMtu)));
 }
 
-/** What flanneld writes. A bridge drops large packets between pods with different MTUs, so new pods have to get the same. */
+/**
+ * The MTU that flanneld writes. A bridge drops large packets between pods with different MTUs, so new pods have to get
+ * the same.
+ */
 function flannelMtu({ Backend: backend, WireGuard: wireguard }: NetworkConfig, linkMtu: number): number {
   if (backend.Type === 'vxlan') return vxlanMtu(backend, 4, linkMtu);
   if (wireguard !== undefined) return (wireguard.MTU || linkMtu) - FLANNEL_WIREGUARD_OVERHEAD_BYTES;

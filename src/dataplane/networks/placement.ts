@@ -10,7 +10,10 @@ import {
 import { type Cidr, cidrLength, cidrsOverlap, hostCidr } from '../../lib/net/cidr.ts';
 import type { ActualRoute, ActualState } from '../../linux/kernel.ts';
 
-/** Wider routes are default routes or halves of one, as VPN clients add them, and occupy no range. */
+/**
+ * The shortest prefix of a route that occupies a range. Wider routes are default routes, or the halves that
+ * VPNs add.
+ */
 const OCCUPYING_LENGTH_MIN = 8;
 
 /** A range that a host uses for an address or a route. */

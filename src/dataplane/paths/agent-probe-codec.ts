@@ -6,7 +6,7 @@ export interface AgentProbe {
   readonly isReply: boolean;
   readonly sequence: number;
   readonly nonce: Buffer;
-  /** The length of the whole IP packet. One that cannot hold the fields is raised. */
+  /** The length of the whole IP packet. A length that cannot hold the fields is raised. */
   readonly length: number;
 }
 
@@ -26,7 +26,7 @@ export function encodeAgentProbe(family: Family, { isReply, sequence, nonce, len
   return payload;
 }
 
-/** Null for any other payload. */
+/** Parses the payload of an agent probe or its reply; null for any other payload. */
 export function decodeAgentProbe(family: Family, payload: Buffer): AgentProbe | null {
   if (payload.length < FIELDS_BYTES || !payload.subarray(0, MAGIC.length).equals(MAGIC)) return null;
   const type = payload[AT.type];

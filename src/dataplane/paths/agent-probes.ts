@@ -43,7 +43,7 @@ export class AgentProbes implements Disposable {
   readonly #sockets: AgentProbeSockets;
   readonly #onReply: (reply: AgentProbe) => void;
   readonly #listener: { close(): void } | null;
-  /** By source address and port. They are opened on first use, so most hosts have none. */
+  /** The sockets for sending, by source address and port. They are opened on first use, so most hosts have none. */
   readonly #senders = new Map<string, UdpSender>();
   readonly #replies = new TokenBuckets(REPLY_RATE);
   #sources: readonly Ip[] = [];
@@ -73,7 +73,7 @@ export class AgentProbes implements Disposable {
     this.#peers = new Set(peers);
   }
 
-  /** Returns whether the packet has left. */
+  /** Sends a probe or a reply, and returns whether the packet has left. */
   send(to: Ip, routing: ProbeRouting, probe: AgentProbe): boolean {
     const from = this.#sourceFor(to);
     if (from === undefined || !this.isListening) return false;

@@ -59,7 +59,7 @@ export function initialSelection(inherited: PathKind | null, nowMs: number): Pat
   return { kind: inherited, state: 'unproven', reason: null, history };
 }
 
-/** `paths` is the peer's list, the most preferred path first. */
+/** Selects the path to a peer. `paths` is the peer's list, the most preferred path first. */
 export function selectPath(before: PathSelection, paths: readonly KnownPath[], nowMs: number): PathSelection {
   const used = nextPath(before, paths, nowMs);
   const kind = used?.kind ?? null;

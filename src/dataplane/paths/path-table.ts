@@ -63,7 +63,7 @@ export interface Probe {
 
 export interface ProbedPeer {
   readonly selection: PathSelection;
-  /** The most preferred path first. */
+  /** The peer's paths, the most preferred first. */
   readonly paths: readonly ProbedPath[];
   /** Whether the peer carried packets recently. */
   readonly busy: boolean;

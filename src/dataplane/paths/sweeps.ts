@@ -8,7 +8,7 @@ const SWEEP_MS = 500;
 /** With up to this many peers, every sweep visits all peers. With twice as many, every second sweep does, and so on. */
 const PEERS_PER_SWEEP = 512;
 const SWEEPS_PER_SHORTLIST_MAX = 10;
-/** More probes than the budget allows during that many sweeps. */
+/** The most probes on the shortlist, which is more than the budget allows until the next full sweep. */
 const SHORTLIST_PROBES_MAX = 128;
 
 export class Sweeps<Peer> {
