@@ -313,6 +313,12 @@ describe.concurrent.each(ENGINE_CASES)(
       expect(await isBlocked(externalHost, box.ipv6, 8080)).toBe(true);
     });
 
+    test.sequential('a further removal restores the subnet filter after a firewall reload has deleted it', async () => {
+      await host.run(['nft', 'delete', 'table', 'ip6', 'tsflannel']);
+      expect(await onMachine(agent, agent.commandLine(['down']))).toContain('tsflannel-filter6.conf');
+      expect(await isBlocked(externalHost, box.ipv6, 8080)).toBe(true);
+    });
+
     test.sequential('the printed step removes the subnet filter for good', async () => {
       const [, step = ''] = /remove it with "(rm .* nft delete table ip6 tsflannel)"/.exec(saidByLeave) ?? [];
       await onMachine(agent, ['sh', '-ec', step.replace('systemctl daemon-reload', 'true')]);

@@ -127,7 +127,7 @@ export class Removal {
     const { sysctls, filters } = await records.readFound();
     const { [f]: found, ...otherFilters } = filters;
     const interfaces = await this.#parts.interfaces();
-    // From now on the kernel's table is the record of the closed subnets, so that the user can delete it for good.
+    // From now on only the table and its drop-in record the closed subnets, so that the user can delete them for good.
     const { closed: recorded, ...before } = (await records.readObserved())[f];
     const closed =
       f === 6 ? (recorded ?? (await subnetFilter.readClosed(FORWARDING[f] in sysctls))) : undefined;

@@ -135,7 +135,8 @@ async function removeNetwork(
   const removed: string[] = [];
   const stays: string[] = [];
   const hadRules = existsSync(foundFile(runDir));
-  const runtime = runtimeOf(engineSocket(system.environment, system.root));
+  const socket = engineSocket(system.environment, system.root);
+  const runtime = runtimeOf(socket);
   const transient = (await runtime.transientBridges()).filter(isNetworkBridge);
   const lock = system.lockKernel();
   if (lock === 'held') return { removed, stays: [OTHER_AGENT_STAYS] };
@@ -153,6 +154,7 @@ async function removeNetwork(
       sysctls: system.sysctls,
       broadcastArp: system.broadcastArp,
       interfaces: async () => withBridges(await kernel.interfaces(), transient),
+      ...(socket.path === DEFAULT_SOCKET && { subnetBootFilter: new SubnetBootFilter(system.root) }),
     });
     const notices = await forwardingNotices(system, runDir, await kernel.interfaces());
     const remains = await firewall.remove(isTrusted);

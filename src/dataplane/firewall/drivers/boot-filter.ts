@@ -24,7 +24,12 @@ import {
 import { usesSnap } from '../../../runtime/startup/snap.ts';
 import type { VxlanId } from '../rules/config.ts';
 import { ingressFilterRuleset, NFT_TABLE } from '../rules/main/ingress-filter.ts';
-import { type FilteredSubnet, subnetFilterTables } from '../rules/main/subnet-filter.ts';
+import {
+  type ClosedSubnets,
+  closedSubnetsIn,
+  type FilteredSubnet,
+  subnetFilterTables,
+} from '../rules/main/subnet-filter.ts';
 import { bridgeFilterTable, ISOLATION_TABLE } from '../rules/networks/bridge-filter.ts';
 import { findVxlanId } from '../rules/networks/tunnel-filter.ts';
 import { EGRESS_TABLE } from '../rules/restricted/egress.ts';
@@ -131,6 +136,12 @@ export class SubnetBootFilter extends DropInFile {
       family: 'ip6',
       ruleset: tableText(NFT_TABLE, table),
     });
+  }
+
+  /** The subnets that the installed drop-in closes. */
+  async readClosed(): Promise<ClosedSubnets | undefined> {
+    const statements = (await this.readRuleset()).split(/[;\n]/);
+    return closedSubnetsIn(statements.map((statement) => statement.trim()));
   }
 }
 

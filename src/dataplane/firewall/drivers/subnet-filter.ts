@@ -31,11 +31,16 @@ export class SubnetFilter {
     this.#bootFilter = bootFilter;
   }
 
+  /** Reads the subnets that a removal keeps closed if no agent has recorded them. The drop-in outlasts a flush of the rules. */
+  async readClosed(isOurForwarding: boolean): Promise<ClosedSubnets | undefined> {
+    return (await this.#readTable(isOurForwarding)) ?? (await this.#bootFilter?.readClosed());
+  }
+
   /**
    * Reads the subnets that the kernel's main table closes. An agent's ingress filter counts only with `isOurForwarding`,
    * because it may exist for other reasons.
    */
-  async readClosed(isOurForwarding: boolean): Promise<ClosedSubnets | undefined> {
+  async #readTable(isOurForwarding: boolean): Promise<ClosedSubnets | undefined> {
     const table = await this.#families[6].main.claim.inspect();
     return isOurForwarding || table.hasChain(SUBNET_FILTER_CHAIN) ? closedSubnetsIn(table.rules) : undefined;
   }
@@ -49,7 +54,7 @@ export class SubnetFilter {
     const family = config.families.find((one) => familyOf(one) === 6);
     if (family === undefined || config.flannelRules) return undefined;
 
-    this.#inherited ??= { closed: recorded ?? (await this.readClosed(false)) };
+    this.#inherited ??= { closed: recorded ?? (await this.#readTable(false)) };
     const earlier = recorded ?? this.#inherited.closed;
     return isOurForwarding || earlier !== undefined ? withOwnSubnets(earlier, family) : undefined;
   }
