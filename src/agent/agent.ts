@@ -186,7 +186,10 @@ export class Agent implements RunningAgent {
     this.#readiness.limitWaitForInterface(this.network);
   }
 
-  /** The agent is ready when the data plane is, and the extras that wait for routes have started. */
+  /**
+   * Updates the agent's readiness. The agent is ready when the data plane is, and the extras that wait for routes have
+   * started.
+   */
   #checkReady(): void {
     if (this.#stopping !== null) return;
     const { dataPlane } = this.network;

@@ -228,7 +228,10 @@ async function withFirewallSteps<R extends Ready>(
   };
 }
 
-/** Assumes that the voters reach this host. They have yet to try, and `status` reports it if they fail. */
+/**
+ * When a learner that should vote will be promoted; null for any other member. Assumes that the voters reach this host:
+ * they have yet to try, and `status` reports it if they fail.
+ */
 function pendingPromotion(cluster: ClusterMember): PendingPromotion | null {
   const { replica, nodeId } = cluster;
   if (replica?.state == null || replica.raft.role !== 'learner') return null;

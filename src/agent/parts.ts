@@ -5,7 +5,7 @@ import { Cleanup, type Closable } from '../lib/async/cleanup.ts';
 interface Reporter {
   readonly problem?: Problem | null;
   readonly problems?: readonly Problem[];
-  /** For a part whose problems lag: updates them now. False if it cannot tell yet whether there is one. */
+  /** Updates the part's problems now, if they may lag. False if the part cannot tell yet whether there is a problem. */
   recheck?(): Promise<boolean>;
   /** Set if all its problems are warnings. Those leave a host healthy, so `Parts.recheck` skips the part. */
   readonly onlyWarns?: boolean;

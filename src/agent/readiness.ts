@@ -9,7 +9,7 @@ import type { HostNetwork } from './network/host-network.ts';
 
 /** How long Docker waits for a detected interface that no longer exists. */
 const GONE_WAIT_MS = 3_000;
-/** How long it waits for an interface that an option names, or for an address from DHCP or a VPN's login. */
+/** How long Docker waits for an interface that an option names, or for an address from DHCP or a VPN's login. */
 const INTERFACE_WAIT_MS = 15_000;
 
 export class Readiness {

@@ -62,7 +62,7 @@ export class Backups implements AsyncDisposable {
     state: null,
     snapshots: 0,
   };
-  /** A state that the leader's snapshot has replaced, until it is written. */
+  /** The state that the leader's snapshot has replaced; null once it is backed up. */
   #replaced: ClusterState | null = null;
 
   constructor(options: BackupsOptions) {
@@ -100,7 +100,10 @@ export class Backups implements AsyncDisposable {
     await this.#worker.close();
   }
 
-  /** An only voter that was rolled back and has written on may send a snapshot before any comparison can notice. */
+  /**
+   * Backs up the state that a snapshot from the only voter has just replaced. If that voter was rolled back and has
+   * taken writes since, its snapshot may arrive before any comparison of histories can notice.
+   */
   #keepReplacedState(): void {
     const { state, counters, raft } = this.#options.replica;
     const previous = this.#previous;

@@ -8,7 +8,10 @@ import { TsflannelError } from '../../lib/errors.ts';
 import { type Log, reportTo } from '../../lib/logging/log.ts';
 import { saveClock } from '../membership/clock-file.ts';
 
-/** Bounds the drift between hosts, and the running time that is lost if a power cut also resets the wall clock. */
+/**
+ * The interval of checkpoints. It bounds the drift between hosts, and the running time that is lost if a power cut also
+ * resets the wall clock.
+ */
 const INTERVAL_MS = 10 * 60_000;
 const RETRY_MS = 1_000;
 

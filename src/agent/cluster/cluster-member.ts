@@ -40,7 +40,7 @@ export interface ClusterMemberOptions {
   readonly network: HostNetwork;
   readonly keys: WireguardKeys;
   readonly respond: Querier['respond'];
-  /** Called after a change of, in turn: the replicated state, its leases, other hosts' container lists. */
+  /** Called after a change of the replicated state. The next two follow its leases, and other hosts' container lists. */
   readonly onLog: () => void;
   readonly onLeases: () => void;
   readonly onLists: () => void;
@@ -55,9 +55,9 @@ export class ClusterMember implements Querier {
   readonly bondAnnouncer: BondAnnouncer;
   membership: Membership;
   connectedReplica: Replica | null = null;
-  /** Null while there is no replica. */
+  /** The automatic backups of the cluster's state; null while there is no replica. */
   backups: Pick<Backups, 'ageMs' | 'take'> | null = null;
-  /** Null while there is no replica. */
+  /** The addresses at which other hosts see this one; null while there is no replica. */
   observedAddresses: Pick<ObservedAddresses, 'outdated'> | null = null;
   /** Set when this host has left its cluster, so that the agent deletes the membership when it stops. */
   hasLeft = false;

@@ -20,7 +20,7 @@ import { resumeMember, type StartedMember } from '../membership/replica-start.ts
 import { DiskFault } from './disk-fault.ts';
 
 const RETRY_MS = 2_000;
-/** With less room a replica would fail again at once, perhaps after winning an election. */
+/** The free space needed to restart the replica. With less it would fail again at once, perhaps after winning an election. */
 const FREE_BYTES_MIN = 1 << 20;
 
 interface DiskRecoveryOptions {
@@ -59,7 +59,10 @@ export class DiskRecovery {
     this.#worker.wake();
   }
 
-  /** Watches for the end of a conflict, because the remaining voters may need this replica for their quorum. */
+  /**
+   * Restarts a replica that a leader with another history has halted, once that leader is disconnected. The remaining
+   * voters may need the replica for their quorum.
+   */
   restartAfterConflict(replica: Replica): void {
     const check = (): void => {
       if (replica.conflictWith !== null && !replica.reachesAgent(replica.conflictWith)) this.#worker.wake();

@@ -28,7 +28,7 @@ interface Parts {
   readonly log: Log;
 }
 
-/** Starts the worker. It asks nobody while the interface is there and all paths work. */
+/** Starts the search for the interface. It queries no host while the interface exists and all paths work. */
 export function startInterfaceRecovery({ replica, watcher, dataPlane, log }: Parts): Worker {
   let suspectSinceMs: number | null = null;
   const run = async (signal: AbortSignal): Promise<void> => {
@@ -63,7 +63,7 @@ export function startInterfaceRecovery({ replica, watcher, dataPlane, log }: Par
   });
 }
 
-/** Those of `members` to whose subnets no path works. */
+/** The members to whose subnets no path works. */
 function withoutPath(
   replica: Replica,
   { paths }: Parts['dataPlane'],
@@ -84,7 +84,10 @@ function withoutPath(
   });
 }
 
-/** The address of this host at which a member sees it. Behind NAT that is on no interface, and the session's own address counts. */
+/**
+ * The address at which a member sees this host. Behind NAT no interface has that address, so the session's local address is
+ * returned.
+ */
 async function addressSeenBy(
   { replica, watcher }: Pick<Parts, 'replica' | 'watcher'>,
   member: ReplicaId,

@@ -66,7 +66,7 @@ export interface AgentStart extends StartOptions {
 
 /** What the user is shown when the agent is ready. */
 export interface Ready {
-  /** In Kubernetes, the URL of the API server. */
+  /** The cluster's id; in Kubernetes, the URL of the API server. */
   readonly clusterId: string;
   readonly node: NodeStatus;
   /** This host's lease; null if its subnet was given to another host while a bridge here still uses it. */
@@ -81,7 +81,7 @@ export interface Ready {
   readonly isExposed?: true;
   /** A disk that takes no writes, and the features whose firewall rules were refused. Left out if there are none. */
   readonly failures?: readonly Problem[];
-  /** What firewalld or ufw must still allow. Only `init` and `join` look for it. */
+  /** The commands that open firewalld or ufw for the cluster. Only `init` and `join` look for them. */
   readonly firewallSteps?: readonly Problem[];
 }
 
@@ -107,14 +107,14 @@ export interface InitCheck {
   readonly previousSubnets: readonly Cidr[];
   /** Why `init` would be refused; null if nothing on this host prevents it. */
   readonly refusal: UserError | null;
-  /** Left out after a refusal. */
+  /** The facts about flanneld for a takeover; left out if `init` would be refused. */
   readonly takeover?: TakeoverFacts;
 }
 
 /** How flanneld runs or ran on this host, and how the agent would. */
 export interface TakeoverFacts {
   readonly isFlanneldRunning: boolean;
-  /** Null if nothing on this host shows it. */
+  /** Whether flanneld masqueraded; null if nothing on this host shows it. */
   readonly didMasquerade: boolean | null;
   readonly willMasquerade: boolean;
 }
@@ -174,7 +174,7 @@ export interface Survey {
   readonly members: readonly MemberOverview[];
   readonly leases: readonly LeaseOverview[];
   readonly effects: EpochEffects;
-  /** What the members that respond say that they have, and the new epoch would lack. */
+  /** The changes that the responding members report, and that the new epoch would lack. */
   readonly losses: readonly Loss[];
 }
 
@@ -194,7 +194,7 @@ export interface RestoreOptions extends StartOptions {
 export interface RejoinOptions extends StartOptions {
   /** Members to ask for the leader, besides those that this host knows. */
   readonly contacts: readonly Contact[];
-  /** True waits until the timeout for voters that do not respond, although the others have no quorum. */
+  /** Whether to wait until the timeout for voters that do not respond, although the others have no quorum. */
   readonly waitsForVoters?: boolean;
 }
 
@@ -221,7 +221,10 @@ export interface Recovery {
 }
 
 export interface PendingPromotion {
-  /** `waits`: for a second new voter. `refused`: the cluster has the most voters that it can have. */
+  /**
+   * When this host gets its vote: `soon`, once a second new voter joins (`waits`), or never, because the cluster has
+   * the most voters that it can have (`refused`).
+   */
   readonly prospect: 'soon' | 'waits' | 'refused';
   /** The addresses in `init --peers` that have not joined. */
   readonly awaited: readonly Ip[];

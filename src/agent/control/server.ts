@@ -42,13 +42,16 @@ export async function serveControl(runDir: string, api: AgentApi, log: Log): Pro
 
   const fd = bindPrivateSocket(path);
   const server = await serveHttp({ fd }, (request, response) => void handle(api, log, request, response));
-  // Only once, because the next agent's socket may have the path by then.
+  // The path is unlinked only once, because the next agent's socket may have it by a second call.
   let closed: Promise<void> | undefined;
   const close = (): Promise<void> => (closed ??= unlinkAndClose(path, server));
   return { port: 0, close, [Symbol.asyncDispose]: close };
 }
 
-/** Node removes only the sockets that it has bound itself. A file that stays counts as stale at the next start. */
+/**
+ * Removes the socket file and closes the server. Node removes only sockets that it has bound itself. A file that stays
+ * counts as stale at the next start.
+ */
 async function unlinkAndClose(path: string, server: HttpServer): Promise<void> {
   await rm(path, { force: true }).catch(() => undefined);
   await server.close();

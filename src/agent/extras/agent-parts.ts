@@ -74,7 +74,7 @@ export interface ContainerReports {
     report(role: 'voter' | 'learner', known: string | null): ContainerReport;
     present(): readonly HostContainer[];
   };
-  /** These two list the connections of this host and the applications of all. Each exists only while somebody looks. */
+  /** `flows` lists this host's connections, and `survey` the applications of all hosts. Each exists only while it is in use. */
   readonly flows: OnDemand<Disposable & { report(max: number): Promise<object> }>;
   readonly survey: OnDemand<
     Disposable & { applications(replica: Replica, withConnections: boolean): Promise<Applications> }

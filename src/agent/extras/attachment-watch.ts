@@ -88,7 +88,7 @@ async function findSuspects({ network, extras: { engine } }: LocalParts): Promis
     candidates.map(({ pid }) => pid),
   );
   return withoutWorkingPort(candidates, ports, watcher.interfaces.links).flatMap<Suspect>((attachment) => {
-    // Null if the container has just ended, or if the agent does not see the host's processes.
+    // The stack is null if the container has just ended, or if the agent does not see the host's processes.
     const stack = system.readNetworkStack(attachment);
     if (stack === null) return [];
     if (stack.addresses.includes(attachment.address)) return { ...attachment, graceMs: GRACE_MS.looseVeth };

@@ -50,10 +50,10 @@ export class ContainerResolvers implements AsyncDisposable {
   #sources: Sources | null = null;
   #history: ResolverHistory;
   #daemonArguments: readonly string[] = [];
-  /** The connection to the run of Docker that has those arguments. */
+  /** The connection to the run of Docker from which `#daemonArguments` were read. */
   #argumentsOf: EngineWatcher['client'] = null;
 
-  /** A file that cannot be read counts as missing. */
+  /** Opens the tracker with the previous agent's resolvers.json. A file that cannot be read counts as missing. */
   static async open(root: string, runDir: string, log: Log): Promise<ContainerResolvers> {
     const file = new StateFile(join(runDir, 'resolvers.json'), FORMAT);
     const saved = await file.read().catch(() => null);
@@ -70,12 +70,15 @@ export class ContainerResolvers implements AsyncDisposable {
     });
   }
 
-  /** The firewall starts before these parts exist. Until then, all servers of the previous agent are permitted. */
+  /**
+   * Connects the tracker to its sources, which start after the firewall. Until then, all servers of the previous agent
+   * are permitted.
+   */
   follow(sources: Sources): void {
     this.#sources = sources;
   }
 
-  /** To be called when the containers have changed. */
+  /** Schedules an update. Call it when the containers have changed. */
   wake(): void {
     this.#worker.wake();
   }
@@ -97,7 +100,7 @@ export class ContainerResolvers implements AsyncDisposable {
     return this.#worker.close();
   }
 
-  /** The names of the running containers on the networks of listed projects. */
+  /** The names of the running containers on the networks of the projects in `--egress-projects`. */
   #onConfinedBridges(): ReadonlySet<string> {
     const named = this.#sources?.networks() ?? [];
     const networks = this.#sources?.engine.state?.networks ?? [];

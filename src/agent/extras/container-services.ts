@@ -26,7 +26,7 @@ import type { ExtraContext, Hooks } from './extra.ts';
 
 /** How long the last list of a host that shuts down gets to reach the other hosts and the log. */
 const LAST_LIST_MS = 1_000;
-/** How long the events of a new bridge port gather. */
+/** How long the kernel's events for a new bridge port are collected. */
 const PORTS_MS = 200;
 /** The longest waits for the runtime of one host, and for the lists of all. */
 const RUNTIME_MS = 2_000;
@@ -87,7 +87,7 @@ export class ContainerServices {
 
   /**
    * Resolves when the catalog has the containers that have started on this host, or the runtime has taken too long. Returns
-   * the version of the list that other hosts can wait for; null if that is empty.
+   * the version of the list that other hosts can wait for; null if the list is empty.
    */
   async catchUp(): Promise<ListVersion | null> {
     const signal = deadline(RUNTIME_MS);
@@ -100,7 +100,7 @@ export class ContainerServices {
     return own === null || isEmpty(own) ? null : this.#cluster.lists.ownVersion;
   }
 
-  /** Like `catchUp`, and also for those of the chosen hosts whose agents respond. */
+  /** Like `catchUp`, but also waits for the lists of the chosen hosts whose agents respond. */
   async catchUpWith(isChosen: (host: NodeId) => boolean, parent: AbortSignal): Promise<void> {
     const signal = deadline(LISTS_MS, parent);
     const running = this.catalog.hosts.filter(
@@ -155,7 +155,10 @@ export class ContainerServices {
     return IDENTITY_ANNOUNCEMENT.plan(nodeId, this.catalog, replica.state).proposals.length === 0;
   }
 
-  /** With Podman or live-restore, containers outlive the agent in a shutdown, and nobody would report their end. */
+  /**
+   * Withdraws this host's containers from the cluster if the host is shutting down. With Podman or live-restore they
+   * outlive the agent, and nobody would report their end.
+   */
   async withdrawAtShutdown(): Promise<void> {
     const hasContainers = this.catalog.local?.some(
       ({ isRunning, networks }) => isRunning && networks.length > 0,
@@ -166,7 +169,10 @@ export class ContainerServices {
     await delay(LAST_LIST_MS);
   }
 
-  /** `podman network reload` replaces the ports of running containers, and changes nothing that Podman reports. */
+  /**
+   * Tells the extras when Podman's bridge ports may have changed. `podman network reload` replaces the ports of running
+   * containers, and changes nothing that Podman reports.
+   */
   #watchPorts({ network: { kernel }, extras: { engine }, parts, notify, log }: ExtraContext): void {
     const notifier = new Worker({
       run: async () => notify((hooks) => hooks.onBridgePorts?.()),

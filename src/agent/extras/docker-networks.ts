@@ -54,7 +54,7 @@ export interface DockerNetworksOptions {
 export interface LocalNetwork {
   readonly state: LocalNetworkState;
   readonly reason: string | null;
-  /** Null if Docker may have containers on the network, but cannot be queried. */
+  /** The containers on the network; null if Docker may have some, but cannot be queried. */
   readonly containers: readonly NetworkContainer[] | null;
 }
 
@@ -90,7 +90,10 @@ export function wantedNetworks({
 export class DockerNetworks implements AsyncDisposable {
   readonly #options: DockerNetworksOptions;
   readonly #reconciler: Worker;
-  /** A worker of its own, so that Docker's networks are repaired while a proposal waits for a quorum. */
+  /**
+   * Confirms removals to the cluster. It is a separate worker, so that Docker's networks are repaired while a proposal
+   * waits for a quorum.
+   */
   readonly #confirmer: Worker;
   /** The recent changes of each network, by `backoffKey`. */
   readonly #backoffs = new Map<string, Backoff>();
@@ -126,7 +129,7 @@ export class DockerNetworks implements AsyncDisposable {
     return this.#options.engine.state?.networks ?? [];
   }
 
-  /** To be called when the named networks, their isolation or Docker's state have changed. */
+  /** Schedules a comparison. Call it when the named networks, their isolation or Docker's state have changed. */
   wake(): void {
     this.#reconciler.wake();
     if (this.#gone.length > 0) this.#confirmer.wake();
@@ -295,7 +298,10 @@ export class DockerNetworks implements AsyncDisposable {
   }
 }
 
-/** The removal of a network from the cluster does not wait for the pauses between its earlier repairs. */
+/**
+ * The key of a plan's backoff. A removal has its own, so that it does not wait for the pauses between the network's
+ * earlier repairs.
+ */
 function backoffKey({ id, state }: NetworkPlan): string {
   return state === 'removing' ? `${id} removal` : id;
 }

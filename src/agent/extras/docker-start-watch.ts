@@ -17,7 +17,7 @@ import { readStartProblems } from '../../runtime/startup/start-problems.ts';
 import type { HostNetwork } from '../network/host-network.ts';
 
 const CHECK_MS = 60_000;
-/** After this time `status` uses the previous result, because it must respond with a stalled disk too. */
+/** How long `status` waits for a check before it uses the previous result, because it must respond with a stalled disk too. */
 const RECHECK_MS_MAX = 500;
 
 export class DockerStartWatch extends PeriodicCheck {
@@ -42,18 +42,21 @@ export class DockerStartWatch extends PeriodicCheck {
     return this.#socketProblems.length > 0 && !this.#isConnected();
   }
 
-  /** Null before the first check. */
+  /** What Docker's files say about its next start; null before the first check. */
   get next(): NextStart | null {
     return this.#next;
   }
 
-  /** Every `status` calls this, so it reads the files only after a change. */
+  /** Checks again, but reads the files only after a change, because every `status` calls this. */
   override async recheck(): Promise<boolean> {
     if (!this.#isCurrent()) await settlesWithin(super.recheck(), RECHECK_MS_MAX);
     return true;
   }
 
-  /** A problem is always checked again, because it also depends on whether Docker runs. */
+  /**
+   * Whether the last result still holds. A result with a problem never does, because that also depends on whether
+   * Docker runs.
+   */
   #isCurrent(): boolean {
     if (this.#checked === null || this.problems.length > 0 || this.#isMissed()) return false;
     const { unit, addresses } = this.#checked;
@@ -64,7 +67,7 @@ export class DockerStartWatch extends PeriodicCheck {
     );
   }
 
-  /** Other hosts are spared the search for dockerd's process. */
+  /** Whether a Docker seems to run that the agent is not connected to. Only then is dockerd's process searched for. */
   #isMissed(): boolean {
     return !this.#isConnected() && seemsStarted(this.#network.system.root);
   }

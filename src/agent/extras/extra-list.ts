@@ -53,7 +53,10 @@ const announceNames = announcing(NAME_ANNOUNCEMENT, (log, text) => log.warn('nam
 const announceLabels = announcing(LABEL_ANNOUNCEMENT, (log, text) => log.warn('discovery-failed', text));
 const announcePorts = announcing(PORT_ANNOUNCEMENT, (log, text) => log.warn('ports-not-stored', text));
 
-/** Extras start and get events in this order, and stop in reverse. An extra may rely only on earlier fatal extras. */
+/**
+ * All extras by stage. They start and get events in this order, and stop in reverse. An extra may rely only on earlier
+ * fatal extras.
+ */
 export const EXTRAS: Readonly<Record<'before routes' | 'after routes', readonly ExtraDefinition[]>> = {
   'before routes': [
     { name: 'container tracking', start: startEngine, isFatal: true },
@@ -311,7 +314,10 @@ function announcing(
   };
 }
 
-/** Last in the list, so that it closes while the other extras still run. */
+/**
+ * The extra that withdraws this host's containers at a shutdown. It is last in the list, so that it closes while the
+ * others still run.
+ */
 function startWithdrawal({ extras, parts }: ExtraContext): undefined {
   parts.add({ close: () => extras.services?.withdrawAtShutdown() });
 }

@@ -13,7 +13,7 @@ import { EXTRAS, type ExtraDefinition } from './extra-list.ts';
 type ParentAgent = AgentParts & { readonly log: Log };
 
 export class ExtraRunner {
-  /** The extras fill in the other fields as they start. */
+  /** What the running extras provide. Each extra fills in its fields as it starts. */
   readonly running = {
     strictForwarding: { current: NOT_STRICT },
     problems: (): readonly Problem[] => this.#started.flatMap(({ problems }) => problems),

@@ -29,7 +29,7 @@ export interface Hooks {
   onCatalog?(catalog: Catalog): unknown;
   /** Local containers may have new bridge ports, which the catalog does not show. */
   onBridgePorts?(): unknown;
-  /** The agent is not ready until the returned promise has settled. */
+  /** Prepares the extra for the first container. The agent is not ready until the returned promise has settled. */
   beforeReady?(): unknown;
   onReady?(): unknown;
   /** Called before an extra that has thrown is closed. */
@@ -66,7 +66,10 @@ const LOGGED_TEXTS_MAX = 16;
 export class Extra {
   readonly #options: ExtraOptions;
   readonly #parts = new Parts();
-  /** Null while the extra does not run. Each start has a new supervisor, so that late errors of an earlier run are ignored. */
+  /**
+   * The supervisor of the current run; null while the extra does not run. Each start has a new one, so that late errors of an
+   * earlier run are ignored.
+   */
   #supervisor: Supervisor | null = null;
   #hooks: Hooks = {};
   #failure: Problem | null = null;
@@ -127,7 +130,7 @@ export class Extra {
     if (this.#supervisor !== null) createGuard(this.#supervisor)(() => call(this.#hooks));
   }
 
-  /** Events arrive until the extra has closed, because DNS needs them for its last responses. */
+  /** Closes the extra for good. Events arrive until it has closed, because DNS needs them for its last responses. */
   async close(): Promise<void> {
     await this.#restarter.close();
     await this.#stopped;
@@ -163,7 +166,7 @@ export class Extra {
     await Promise.all(workers.map((worker) => worker.close()));
   }
 
-  /** Logs each exception only once, because monitoring repeats the reports. */
+  /** Turns a report's exception into a problem. Logs each exception only once, because monitoring repeats the reports. */
   #noteReportError(error: unknown): Problem {
     const failure = this.#problemOf(error);
     if (!this.#loggedTexts.has(failure.text) && this.#loggedTexts.size < LOGGED_TEXTS_MAX) {

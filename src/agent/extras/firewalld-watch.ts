@@ -15,7 +15,7 @@ import { parseNftListing } from '../../linux/firewall/nft/nft-chains.ts';
 import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
 import type { Catalog, Feature } from '../../services/catalog/catalog.ts';
 
-/** How long changes gather. A reload of firewalld makes many, and so does the start of a container. */
+/** How long rule changes are collected before a read. A reload of firewalld causes many, and so does the start of a container. */
 const SETTLE_MS = 1_000;
 
 export interface FirewalldWatchOptions {
@@ -27,12 +27,12 @@ export interface FirewalldWatchOptions {
 }
 
 export class FirewalldWatch implements Feature {
-  /** Keeps its identity until it changes. */
+  /** The setting as it was last read. It stays the same object until it changes. */
   current: StrictForwarding = NOT_STRICT;
   readonly #options: FirewalldWatchOptions;
   readonly #reader: Worker;
   readonly #unsubscribe: () => void;
-  /** Null while nothing on this host depends on the setting. */
+  /** The latest catalog; null while nothing on this host depends on the setting. */
   #catalog: Catalog | null = null;
   /** The fingerprint of the rules from which `current` was read. */
   #readState: string | null = null;
@@ -78,7 +78,10 @@ export class FirewalldWatch implements Feature {
     onChange();
   }
 
-  /** The table may have gone meanwhile. The firewall reports rules that cannot be read. */
+  /**
+   * Reads the setting from firewalld's table. A failure counts as not strict: the table may have gone meanwhile, and
+   * the firewall reports rules that cannot be read.
+   */
   async #list(): Promise<StrictForwarding> {
     const { code, stdout } = await this.#options.exec([
       'nft',

@@ -94,7 +94,10 @@ export function hostBridges({ network: { watcher }, extras: { engine } }: LocalP
   return { interfaces: watcher.interfaces, engineNetworks: engine.state?.networks ?? [] };
 }
 
-/** A Docker that is only installed does not count, because the host may run pods or no containers at all. */
+/**
+ * Whether a Docker that should have this host's subnet is stopped. One that is merely installed does not count, because
+ * the host may run pods or no containers at all.
+ */
 function isDockerStopped({ network, extras: { engine, dockerStart } }: LocalParts, dataDir: string): boolean {
   const { environment } = network.system;
   if (!engine.isCurrent || engine.runtime.startsOnDemand || !isStartedBySystemd(environment)) return false;

@@ -10,7 +10,10 @@ import type { LocalParts } from './agent-parts.ts';
 
 const latest = new WeakMap<object, { readonly inputs: readonly unknown[]; readonly topology: Topology }>();
 
-/** The same object until the containers or networks change. Null while the runtime cannot be read. */
+/**
+ * The topology of this host's containers; null while the runtime cannot be read. It stays the same object until the
+ * containers or networks change.
+ */
 export function hostTopology(agent: LocalParts): Topology | null {
   const { runtime, state, containers } = agent.extras.engine;
   const { snapshot } = agent.network.dataPlane;

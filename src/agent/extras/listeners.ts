@@ -3,7 +3,10 @@ import { LISTENERS_MAX, type Listeners } from '../../api/why.ts';
 import { type Ip, isLoopback } from '../../lib/net/ip.ts';
 import type { LocalParts } from './agent-parts.ts';
 
-/** The sockets on the `refused` ports come first. Undefined unless a visible container has the address. */
+/**
+ * The TCP sockets of the container at `ip`, those on the `refused` ports first. Undefined unless a visible container
+ * has the address.
+ */
 export function listenersAt(agent: LocalParts, ip: Ip, refused: readonly number[]): Listeners | undefined {
   const { system } = agent.network;
   const { engine } = agent.extras;

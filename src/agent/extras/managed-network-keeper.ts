@@ -37,7 +37,10 @@ export interface ManagedNetworkKeeperOptions {
   readonly log: Log;
 }
 
-/** Docker announces a prune after it has removed all unused networks, which takes up to this long. */
+/**
+ * The longest time between the network's removal and the prune event, which Docker sends after it has removed all
+ * unused networks.
+ */
 const PRUNE_MS_MAX = 30_000;
 
 /** The settings that `docker-opts --apply` would read from subnet.env. */
@@ -76,7 +79,7 @@ export class ManagedNetworkKeeper implements AsyncDisposable {
     return this.#isMissing ? this.#backoff.problem(NETWORK_NAME, performance.now()) : null;
   }
 
-  /** To be called when Docker's state has changed. */
+  /** Schedules a check. Call it when Docker's state has changed. */
   wake(): void {
     this.#worker.wake();
   }
@@ -114,7 +117,7 @@ export class ManagedNetworkKeeper implements AsyncDisposable {
     this.#worker.wake(PAUSE_MS_MIN);
   }
 
-  /** Updates the marker from what Docker shows. */
+  /** Whether the network should exist but does not. Also updates the marker from what Docker shows. */
   async #isWantedAndMissing(): Promise<boolean> {
     const { engine, markerPath } = this.#options;
     const { state, client, runtime } = engine;

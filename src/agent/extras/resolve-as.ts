@@ -49,7 +49,10 @@ export function observeQuery(agent: LocalParts, host: HostState, sender: Sender,
   return { name, isFromHost: false, addresses, dnsOff, obstacle, harmlessDomains, clash };
 }
 
-/** Null unless it is a full name of containers or a service. What other names mean to a host depends on its resolver. */
+/**
+ * What DNS would tell a program on this host for a name. Null unless it is the full name of containers or a service:
+ * other names depend on the host's resolver.
+ */
 export function observeQueryOfHost(agent: LocalParts, name: string, family: Family): Query | null {
   const { names } = agent.extras;
   if (names === undefined || !isInDomain(name)) return null;
@@ -93,7 +96,10 @@ function clashOf(
   return clash === undefined ? null : { ...clash, network: network.name };
 }
 
-/** The catalog does not know that a project's own network is internal too. */
+/**
+ * A container as a DNS client. `isInternal` comes from the topology, because the catalog does not know that a project's
+ * own network is internal too.
+ */
 function clientOf(
   { names }: RunningExtras,
   topology: Topology,

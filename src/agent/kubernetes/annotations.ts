@@ -47,9 +47,9 @@ const NOT_OF_HOSTS = [
   '::/127',
   'ff00::/8',
 ].map(toCidr);
-/** A subnet has a base address, a gateway, a pod and a broadcast address. */
+/** The size of the smallest usable subnet: a base address, a gateway, a pod and a broadcast address. */
 const SUBNET_SIZE_MIN = 4n;
-/** The lease ends with its Node. */
+/** The expiry of a Node's lease, which ends only with the Node. */
 const NEVER = toClusterTime(Number.MAX_SAFE_INTEGER);
 
 const backendData = openObject({
@@ -68,17 +68,20 @@ interface NodeSide {
   readonly vxlan: VxlanData | null;
 }
 
-/** For fields that no route depends on, so that a bad value does not make the Node unusable. */
+/**
+ * Parses a number, and ignores any other value. For fields that no route depends on, so that a bad value does not make
+ * the Node unusable.
+ */
 function numberIfValid(value: unknown): number | undefined {
   return typeof value === 'number' ? value : undefined;
 }
 
-/** The id comes from the name and not the uid, because it marks the node's devices, which outlive a Node object. */
+/** Derives a node id from a Node's name. The uid would not do: the id marks the node's devices, which outlive a Node object. */
 export function nodeIdOfName(name: string): NodeId {
   return toNodeId(createHash('sha256').update(name).digest('hex').slice(0, 32));
 }
 
-/** Throws DecodeError for an unusable Node. The message is a clause for users. */
+/** Reads a Node's lease from its podCIDRs and annotations. Throws DecodeError for an unusable Node, with a clause for users. */
 export function readLease(node: KubeNode, config: NetworkConfig): NodeLease {
   const { name, annotations } = node;
   const ipv4 = config.Network && readSide(node, config, config.Network);
@@ -146,7 +149,10 @@ function readPodCidr(podCidrs: readonly string[], network: Cidr): Cidr {
   throw new DecodeError(`no IPv${cidrFamily(network)} podCIDR is assigned`);
 }
 
-/** Null if the annotation is missing. Throws DecodeError unless it has a host's address of this family. */
+/**
+ * The address in an annotation; null if the annotation is missing. Throws DecodeError unless it is a host's address of
+ * this family.
+ */
 export function readAddress(annotations: Annotations, key: Annotation, family: Family): Ip | null {
   if (annotations[key] === undefined) return null;
   const ip = parseIp(annotations[key]);
@@ -154,7 +160,10 @@ export function readAddress(annotations: Annotations, key: Annotation, family: F
   return ip;
 }
 
-/** Leaves out an address that a pod could have. The Node stays usable, because NAT may hide that address. */
+/**
+ * The addresses from which a Node sends, except any that a pod could have. The Node stays usable then, because NAT may
+ * hide that address.
+ */
 function readSourceIps(annotations: Annotations, config: NetworkConfig): readonly Ip[] {
   const texts = annotations['source-ips']?.split(',') ?? [];
   const ips = texts.flatMap((text) => parseIp(text) ?? []).filter(isOfHost);
@@ -166,7 +175,7 @@ function isOfHost(ip: Ip): boolean {
   return !NOT_OF_HOSTS.some((range) => cidrContains(range, ip));
 }
 
-/** Like flannel, this ignores the annotated VNI. */
+/** A Node's VXLAN device; null if it has none. Like flannel, this ignores the annotated VNI. */
 function readDevice(annotations: Annotations, config: NetworkConfig, family: Family): VxlanData | null {
   const { Backend: backend, Encryption: encryption } = config;
   if (encryption !== undefined || !hasVxlan(backend)) return null;
@@ -192,7 +201,10 @@ function readBondMacs(annotations: Annotations): readonly Mac[] {
   return macs;
 }
 
-/** In a VXLAN device's forwarding table, the zero address would get all frames without a known destination. */
+/**
+ * Parses a MAC; undefined for a multicast or zero address. In a VXLAN device's forwarding table, the zero address would
+ * get all frames without a known destination.
+ */
 function parseUnicastMac(text: string): Mac | undefined {
   const mac = parseMac(text.toLowerCase());
   const isMulticast = Number.parseInt(text.slice(0, 2), 16) % 2 === 1;
@@ -214,12 +226,15 @@ export function annotatedMac(annotations: Annotations, family: Family): Mac | un
   return parseUnicastMac(unlessMalformed(() => readData(annotations, family))?.VtepMAC ?? '');
 }
 
-/** flanneld announces only WireGuard's port, and tsflannel only a port that is not the default. */
+/**
+ * The tunnel port that a Node announces, if any. flanneld announces only WireGuard's port, and tsflannel only a port
+ * that is not the default.
+ */
 export function annotatedPort(annotations: Annotations, family: Family): number | undefined {
   return unlessMalformed(() => readData(annotations, family))?.Port || undefined;
 }
 
-/** Whether a Node of this backend announces the tunnel of this configuration, or like it has none. */
+/** Whether a Node of this backend announces the tunnel that `config` has, or no tunnel if `config` has none. */
 export function announcesSameTunnel(annotations: Annotations, config: NetworkConfig): boolean {
   const { Backend: backend, WireGuard: wireguard } = config;
   const data = unlessMalformed(() => readData(annotations, config.EnableIPv4 ? 4 : 6)) ?? {};
@@ -243,10 +258,10 @@ export interface Announcement {
   addressOf(family: Family): Ip;
   macOf(family: Family): Mac;
   readonly linkMtu: number;
-  /** Null without encryption. */
+  /** The node's WireGuard key; null without encryption. */
   readonly publicKey: string | null;
   readonly bondMacs: readonly Mac[];
-  /** The addresses from which it sends, where they differ from the announced ones. */
+  /** The addresses from which the node sends, where they differ from the announced ones. */
   readonly sourceIps?: readonly Ip[];
   readonly isBehindNat?: boolean;
 }
@@ -274,7 +289,10 @@ export function withAnnouncement(
   return annotations;
 }
 
-/** A returning flannel finds its MAC only if `VtepMAC` is the last field and the only string. */
+/**
+ * The tunnel's fields of `backend-data`. A returning flannel finds its MAC only if `VtepMAC` is the last field and the
+ * only string.
+ */
 function tunnelData(own: Announcement, config: NetworkConfig, family: Family): object {
   const { Backend: backend, WireGuard: wireguard } = config;
   if (own.publicKey !== null)

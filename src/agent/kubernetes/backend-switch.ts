@@ -36,7 +36,7 @@ export function encryptionLoss(facts: SwitchFacts): UserError | null {
   if (config.Encryption === 'wireguard' || config.AllowUnencrypted) return null;
   const backend = formerBackends(facts).find(mayEncrypt);
   const removal = config.Encryption === 'sites' ? ', remove "Encryption"' : '';
-  // The caveat of extension names vxlan, which would end here again.
+  // The caveat for the backend `extension` suggests vxlan, which would lead to this error again.
   const caveat = backend === 'ipsec' ? backendCaveat(backend) : '';
   if (backend !== undefined)
     return encryptionWouldEnd(
@@ -60,7 +60,10 @@ function encryptionWouldEnd(text: string, fix: string): UserError {
   );
 }
 
-/** flannel's backend on this Node. A new Node goes by the others, if flannel has encrypted them all. */
+/**
+ * flannel's backend on this Node, if it may have encrypted. For a new Node, the backends of the others, if flannel has
+ * encrypted them all.
+ */
 function formerBackends({ node, nodes, wasServed }: SwitchFacts): readonly string[] {
   if (!isAnnotated(node) && wasServed) return [];
   const examined = isAnnotated(node) ? [node] : nodes.filter(isAnnotated);
@@ -83,7 +86,7 @@ function abandonedVpn({ node, announced, interfaces }: SwitchFacts): string | nu
   return null;
 }
 
-/** The error of a node that has a route to no Node, because all that are annotated have other backends; else null. */
+/** The problem of a node that gets a route to no Node, because all annotated Nodes have other backends; else null. */
 export function backendMismatch(
   name: string,
   nodes: readonly KubeNode[],
@@ -107,7 +110,7 @@ function isAnnotated({ annotations }: KubeNode): boolean {
   return annotations['kube-subnet-manager'] === 'true';
 }
 
-/** Empty for flannel's udp, alloc and tencent-vpc, which announce no type, and for a value that no backend has. */
+/** A Node's backend type. Empty for flannel's udp, alloc and tencent-vpc, which announce none, and for a malformed value. */
 function backendOf({ annotations }: KubeNode): string {
   const type = annotations['backend-type'] ?? '';
   return /^[a-z-]{1,32}$/.test(type) ? type : '';

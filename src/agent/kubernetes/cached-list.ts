@@ -10,7 +10,10 @@ import { readLease } from './annotations.ts';
 import type { NodeResources } from './node-resources.ts';
 import type { CachedListCheck } from './node-watch.ts';
 
-/** The check accepts a list that has this Node, and that would neither remove a route nor change a cached lease. */
+/**
+ * Creates the check for a cached list. It accepts a list that has this Node, and would neither remove a route nor
+ * change a cached lease.
+ */
 export async function prepareCachedListCheck(resources: NodeResources): Promise<CachedListCheck> {
   const { cache, config, options } = resources;
   const { leases } = cache;

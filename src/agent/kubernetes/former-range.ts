@@ -26,7 +26,10 @@ export function formerGateways(
   });
 }
 
-/** A pod's addresses in each family in which it has none of the podCIDR. Beside such a one, a pod may have any other. */
+/**
+ * A pod's addresses in each family in which it has no address of the podCIDR. A pod that has one may have any others
+ * beside it.
+ */
 export function strandedAddresses(ofPod: readonly Ip[], leases: readonly Cidr[]): readonly Ip[] {
   const served = ofPod.filter((ip) => isInAny(leases, ip)).map(ipFamily);
   const needed = served.length === 0 ? ofPod.map(ipFamily) : leases.map(cidrFamily);

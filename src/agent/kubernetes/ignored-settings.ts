@@ -10,7 +10,10 @@ import type { KubeNode } from './node-object.ts';
 
 const NEVER_PROXIED = ['localhost', '127.0.0.0/8', '::1'];
 
-/** flanneld sends to the port that each Node announces, and the agent to the port of its own configuration. */
+/**
+ * Reports flannel Nodes with another WireGuard port. flanneld sends to the port that each Node announces, but the agent
+ * to the port of its own configuration.
+ */
 export function wireguardPortProblems(
   nodes: Iterable<KubeNode>,
   { WireGuard, EnableIPv4 }: NetworkConfig,
@@ -35,7 +38,7 @@ export function proxyVariable(environment: System['environment'], server: string
   return [...NEVER_PROXIED, ...exceptions].some((entry) => isExcepted(url, entry.trim())) ? null : variable;
 }
 
-/** An entry of NO_PROXY is a range, a host with or without its port, a domain, or `*`. */
+/** Whether an entry of NO_PROXY matches a URL. An entry is a range, a host with or without its port, a domain, or `*`. */
 function isExcepted({ host, hostname }: URL, entry: string): boolean {
   const bare = hostname.replace(/^\[|\]$/g, '');
   const ip = parseIp(bare);

@@ -32,9 +32,12 @@ import { flannelFound, hasFlanneldReturned } from './takeover.ts';
 /** How long a start waits for the first list before it uses the cached leases, which may be outdated. */
 const CACHE_DELAY_MS = 2_000;
 const CACHE_RETRY_MS = 30_000;
-/** A floating address that arrives changes neither the Node nor the selected interface. */
+/**
+ * How often a node behind NAT checks its addresses. A floating address that arrives changes neither the Node nor the
+ * selected interface.
+ */
 const ADDRESS_CHECK_MS = 30_000;
-/** While many Nodes change, their changes are taken together. */
+/** The CPU limit for updates, so that the changes of many Nodes are handled together. */
 const CPU_LIMIT = { share: 0.1, burstMs: 500 };
 /** The most problems about skipped Nodes. The status counts all of those Nodes. */
 const SKIP_REASONS_MAX = 50;
@@ -79,7 +82,10 @@ export class LeaseSource {
     this.#watch = new NodeWatch(client, settings.annotationPrefix, wake);
   }
 
-  /** Nothing is changed before this call. The record marks the host as a node for `doctor` and `down`. */
+  /**
+   * Writes node.json, which marks the host as a node for `doctor` and `down`, and starts the watch. Nothing is changed
+   * before this call.
+   */
   async start(): Promise<void> {
     const { cache, watcher, kernel } = this.#resources;
     // flanneld has run since the last agent, and may know of later Nodes.
@@ -116,7 +122,7 @@ export class LeaseSource {
     return all.filter((each) => each !== null);
   }
 
-  /** This node or a peer. */
+  /** The lease of this node or of a peer. */
   nodeOf(id: NodeId): NodeLease | undefined {
     return this.#byId.get(id);
   }

@@ -14,7 +14,7 @@ import { fieldsOf, parseJsonBytes, unlessMalformed } from '../../lib/text/strict
 
 const RANGE_KEY = /^(IPv6)?Subnet(Len|Min|Max)$/i;
 
-/** Ignores SubnetLen, SubnetMin and SubnetMax, even if they are invalid, as flannel does in this mode. */
+/** Parses net-conf.json. Ignores SubnetLen, SubnetMin and SubnetMax, even if they are invalid, as flannel does in this mode. */
 export function parseNetConf(text: string): NetworkConfigResult {
   const fields = unlessMalformed(() => withoutRange(parseJsonBytes(Buffer.from(text), CONFIG_BYTES_MAX)));
   return parseNetworkConfig(fields === undefined ? text : JSON.stringify(fields), 'kubernetes');
@@ -47,7 +47,10 @@ function withoutRange(config: unknown): object {
   return Object.fromEntries(fieldsOf(config).filter(([key]) => !RANGE_KEY.test(key)));
 }
 
-/** The annotation `backend-type`. host-gw keeps its name despite the fallback, because flannel ignores other types. */
+/**
+ * The value of the annotation `backend-type`. host-gw keeps its name despite its VXLAN fallback, because flannel
+ * ignores Nodes of other types.
+ */
 export function backendTypeOf({ Backend, Encryption }: NetworkConfig): string {
   return Encryption === undefined ? Backend.Type : 'wireguard';
 }

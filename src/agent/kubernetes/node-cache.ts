@@ -29,7 +29,7 @@ export class NodeCache {
     return this.#problem;
   }
 
-  /** Never rejects, because routes must follow the Nodes even if /run is full. */
+  /** Writes the leases to node.json. Never rejects, because routes must follow the Nodes even if /run is full. */
   async store(leases: NodeLeases | null): Promise<void> {
     this.#record = { ...this.#record, leases, ...(leases?.keepsFlannelRules && { hasFlannelChains: true }) };
     try {

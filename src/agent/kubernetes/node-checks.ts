@@ -10,7 +10,7 @@ import { hasReadOnlySysctls, sysctlProblems } from './node-sysctls.ts';
 import { PodBridge } from './pod-bridge.ts';
 import { wideNetworkProblems } from './wide-network.ts';
 
-/** Reports check at once, so this interval matters only for the log. */
+/** The interval of the checks. Reports check at once, so it matters only for the log. */
 const INTERVAL_MS = 30_000;
 
 export class NodeChecks extends PeriodicCheck {
@@ -27,7 +27,7 @@ export class NodeChecks extends PeriodicCheck {
     this.#bridge = new PodBridge(resources, network);
   }
 
-  /** To be called after each change of the host's network. */
+  /** Schedules a check if the pods' bridge needs a repair. Call it after each change of the host's network. */
   follow(): void {
     if (this.#bridge.needsRepair) this.wake();
   }

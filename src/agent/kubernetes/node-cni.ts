@@ -15,7 +15,10 @@ import { foreignPlugin, isMultus, nextCniFile } from '../../runtime/cni/problems
 
 const FLANNEL_FILE = '10-flannel.conflist';
 
-/** The file sorts before a leftover of flannel. `cbr0` is the name of flannel's network. */
+/**
+ * The settings of the agent's CNI file, whose name sorts before a leftover of flannel. `cbr0` is the name of flannel's
+ * network.
+ */
 export function nodeCniSettings(cniDir: string, runDir: string): CniSettings {
   return { path: join(cniDir, '09-tsflannel.conflist'), runDir: nodeDirectory(runDir), defaultName: 'cbr0' };
 }
@@ -68,7 +71,7 @@ export class NodeCni {
     );
   }
 
-  /** Null while the agent leaves the configuration to another installer. */
+  /** The settings of the CNI configuration to keep; null while the agent leaves it to another installer. */
   async chooseSettings(): Promise<CniSettings | null> {
     if (!this.hasFolder) return null;
     const { adoptsFlannel, isMasqueradeOff } = this.#options;
@@ -131,7 +134,7 @@ export class NodeCni {
     return file?.type === 'flannel' && !this.#lacksPlugin('flannel');
   }
 
-  /** A folder that is not mounted is not checked. */
+  /** Whether a CNI plugin is missing. False if the plugins' folder is not mounted. */
   #lacksPlugin(plugin: string): boolean {
     const { cniBinDir } = this.#settings;
     return this.#exists(cniBinDir) && !this.#exists(join(cniBinDir, plugin));
@@ -157,12 +160,12 @@ export function requireNoRaftCni(root: string, cniDir: string): void {
   );
 }
 
-/** True also for a link whose target only the node can see. */
+/** Whether a path exists, even as a link whose target only the node can see. */
 function hasEntry(root: string, path: string): boolean {
   return lstatSync(join(root, path), { throwIfNoEntry: false }) !== undefined;
 }
 
-/** The node's configurations, then the ConfigMap's, which flannel would have copied to the node. */
+/** flannel's CNI configurations: the node's, then the ConfigMap's, which flannel would have copied to the node. */
 function readFlannelFiles(root: string, { cniDir, netConfigPath }: KubeSettings): readonly CniFile[] {
   const onNode = readCniFolder(root, cniDir).filter(
     ({ type, path }) => type === 'flannel' || basename(path) === FLANNEL_FILE,

@@ -16,7 +16,10 @@ const FIX = 'Set NODE_NAME to the name in "kubectl get nodes"; in a pod, from th
 
 const scheduledPod = openObject({ spec: openObject({ nodeName: text(NODE_NAME) }) });
 
-/** Waits for the API server, unless an earlier agent has left `lastName`. Throws TsflannelError (exit 2). */
+/**
+ * The name of this node. If the API server must tell it, waits for that, unless an earlier agent has left `lastName`.
+ * Throws TsflannelError (exit 2).
+ */
 export async function findNodeName(
   environment: System['environment'],
   client: ApiClient,

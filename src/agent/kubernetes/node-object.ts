@@ -20,10 +20,13 @@ export const ANNOTATIONS = [
 export type Annotation = (typeof ANNOTATIONS)[number];
 export type Annotations = Readonly<Partial<Record<Annotation, string>>>;
 
-/** The values are not validated yet, so that one bad Node cannot make a whole list fail. */
+/**
+ * The fields of a Node that the network needs. They are not validated yet, so that one bad Node cannot make a whole
+ * list fail.
+ */
 export interface KubeNode {
   readonly name: string;
-  /** RFC 3339 in UTC, which sorts as text. */
+  /** The creation time, as RFC 3339 in UTC, which sorts as text. */
   readonly createdAt: string;
   readonly podCidrs: readonly string[];
   readonly annotations: Annotations;
@@ -40,7 +43,7 @@ const POD_CIDRS_MAX = 2;
 
 const nodeName = openObject({ metadata: openObject({ name: text(NODE_NAME) }) });
 
-/** Throws DecodeError only if the object has no name. */
+/** Extracts a `KubeNode` from a Node object. Throws DecodeError only if the object has no name. */
 export function parseNode(object: unknown, prefix: string): KubeNode {
   const { name } = nodeName(object).metadata;
   const annotations: Partial<Record<Annotation, string>> = {};
@@ -74,7 +77,7 @@ function itemsOf(value: unknown): readonly unknown[] {
   return Array.isArray(value) ? value : [];
 }
 
-/** A value that is too long is replaced with text that no later check accepts. */
+/** A field's string, or an empty one for another type. An overlong value is replaced with text that no later check accepts. */
 function textOf(value: unknown): string {
   if (typeof value !== 'string') return '';
   return value.length <= VALUE_LENGTH_MAX ? value : `(${value.length} characters)`;

@@ -38,12 +38,12 @@ export class NodePatcher {
     });
   }
 
-  /** Why the Node lacks what it should have; null otherwise. */
+  /** Why the Node could not be patched; null if it needs no patch, or the last one succeeded. */
   get error(): ApiError | null {
     return this.#error;
   }
 
-  /** Null while there is no Node that can be patched. */
+  /** Sets what the Node should have; null while there is no Node that can be patched. */
   setGoal(goal: PatchGoal | null): void {
     this.#goal = goal;
     this.#worker.wake();
@@ -79,7 +79,7 @@ export class NodePatcher {
   }
 }
 
-/** Null if the Node needs no change. */
+/** The next patch that brings the Node closer to the goal; null if it needs no change. */
 function patchFor({ node, annotations, isNetworkUp }: PatchGoal, prefix: string): object | null {
   const changed = ANNOTATIONS.filter((key) => annotations[key] !== node.annotations[key]);
   if (changed.length > 0) {

@@ -41,7 +41,7 @@ export interface NodeResources extends NetworkResources {
   /** The API server's addresses as of the start. */
   readonly serverIps: readonly Ip[];
   readonly cache: NodeCache;
-  /** Null without encryption. */
+  /** The node's WireGuard keys; null without encryption. */
   readonly keyPair: KeyPair | null;
   readonly flannelDevices: ReadonlyMap<Family, Link>;
   readonly nodeCni: NodeCni;
@@ -49,7 +49,7 @@ export interface NodeResources extends NetworkResources {
   readonly previousSubnets: readonly Cidr[];
 }
 
-/** Adds all that has to be closed to `cleanup`. Throws TsflannelError. */
+/** Reads the node's settings and opens its resources. Adds all that has to be closed to `cleanup`. Throws TsflannelError. */
 export async function openNodeResources(
   system: System,
   { runDir, flags, log }: StartOptions,
@@ -135,7 +135,7 @@ function defaultsOf({ EnableIPv6 }: NetworkConfig): RawAgentOptions {
   return { 'adopt-flannel': ['true'], 'healthz-ip': [EnableIPv6 ? '::' : '0.0.0.0'] };
 }
 
-/** The variable's value is left out, because it may have a password. */
+/** Warns that a proxy variable is ignored. Its value is left out, because it may have a password. */
 function warnOfProxy({ environment }: System, server: string, log: Log): void {
   const variable = proxyVariable(environment, server);
   if (variable === null) return;

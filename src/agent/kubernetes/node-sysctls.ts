@@ -14,7 +14,7 @@ import type { System } from '../../linux/system.ts';
 
 const REFLECT_MARKS = 'net/ipv6/fwmark_reflect';
 
-/** The system for the firewall, to which the sysctls that it could not change seem not to exist. */
+/** The `System` for the firewall. If sysctls are read-only, it hides those that the firewall would try to change. */
 export async function withoutReadOnlySysctls(system: System): Promise<System> {
   if (!(await hasReadOnlySysctls(system))) return system;
   const isManaged = (key: string): boolean => SYSCTL_KEY.test(key) || key in LIMITS_FOR_MANY_HOSTS;
@@ -32,7 +32,10 @@ export function hasReadOnlySysctls({ root }: System): Promise<boolean> {
   );
 }
 
-/** The host checks report rp_filter and accept_ra. `hasFallback` says that a peer can have two paths. */
+/**
+ * The sysctls that the node's administrator must set. `hasFallback` says that a peer can have two paths. rp_filter and
+ * accept_ra are left to the host checks.
+ */
 export async function sysctlProblems(
   sysctls: Sysctls,
   config: FirewallConfig,

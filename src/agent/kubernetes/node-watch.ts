@@ -22,14 +22,17 @@ import { type KubeNode, parseNode } from './node-object.ts';
 
 const PAGE_NODES = 250;
 const PAGES_MAX = 1_000;
-/** The cache ignores the page size, and parsing takes several times a response's size in memory. */
+/**
+ * The size limit of a list from the server's cache, which ignores the page size. Parsing takes several times a
+ * response's size in memory.
+ */
 const CACHED_LIST_BYTES_MAX = 16 << 20;
-/** The server ends a watch after one to two times this long, which spreads the watches over all API servers. */
+/** The timeout of a watch, which is multiplied by 1 to 2 at random. Ending watches spreads them over all API servers. */
 const WATCH_SECONDS = 300;
 /** A watch that has lasted this long resets the backoff. */
 const STABLE_MS = 1_000;
 const HTTP_GONE = 410;
-/** The server also sends this status for a version from the future, as after a restore of etcd. */
+/** The status of a timeout. The server also sends it for a version from the future, as after a restore of etcd. */
 const HTTP_TIMEOUT = 504;
 
 const resourceVersion = text(/^[!-~]{1,128}$/);
@@ -43,7 +46,7 @@ const errorStatus = openObject({ code: number, message: optional(string) });
 
 interface NodeEvent {
   readonly version: string;
-  /** Null for a bookmark, which only advances the version. */
+  /** The Node that has changed; null for a bookmark, which only advances the version. */
   readonly node: KubeNode | null;
   readonly isDeleted: boolean;
 }
@@ -67,7 +70,7 @@ export class NodeWatch {
   #version: string | null = null;
   #error: ApiError | null = null;
   #failures = 0;
-  /** Null once the server's cache has responded. */
+  /** The check for the first list; null once the server's cache has responded. */
   #acceptsCached: CachedListCheck | null = null;
 
   /** Calls `onChange` when `nodes` or `error` may have changed. */
@@ -121,7 +124,7 @@ export class NodeWatch {
     if (!isRoutine) this.#setError(error);
   }
 
-  /** Replaces the copy after the last page, and returns the list's version. */
+  /** Lists all Nodes, replaces the copy after the last page, and returns the list's version. */
   async #list(signal: AbortSignal): Promise<string> {
     const { nodes, version } =
       (await this.#readCachedList(signal)) ?? (await this.#readList('current', signal));
@@ -130,7 +133,7 @@ export class NodeWatch {
     return version;
   }
 
-  /** Null if a current list is needed instead. */
+  /** Lists the Nodes from the server's cache; null if a current list is needed instead. */
   async #readCachedList(signal: AbortSignal): Promise<NodeList | null> {
     const accepts = this.#acceptsCached;
     if (accepts === null) return null;
@@ -217,7 +220,7 @@ function addNode(nodes: Map<string, KubeNode>, node: KubeNode): void {
   nodes.set(node.name, node);
 }
 
-/** Throws ApiError for an error that the server reports within the watch. */
+/** Parses an event of the watch. Throws ApiError for an error that the server reports within the watch. */
 function parseEvent(value: unknown, prefix: string): NodeEvent {
   const { type, object } = envelope(value);
   if (type === 'ERROR') {

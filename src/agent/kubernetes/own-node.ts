@@ -47,7 +47,7 @@ export function annotatedPublicIps({ annotations }: KubeNode): NodeLeases['publi
   };
 }
 
-/** Throws DecodeError if other nodes would skip this node. */
+/** The annotations and the lease that this node should have. Throws DecodeError if other nodes would skip this node. */
 export function describeOwnNode(facts: OwnFacts): OwnDescription {
   const { node, config, publicKey } = facts;
   const { host } = facts.selection;
@@ -69,7 +69,10 @@ export function describeOwnNode(facts: OwnFacts): OwnDescription {
   return { annotations, own: { ...rest, lease: { ...lease, attributes } } };
 }
 
-/** An address that is missing for now stays announced, because a link loses its IPv6 addresses while it is down. */
+/**
+ * The address to announce in a family. A missing address stays announced, because a link loses its IPv6 addresses while
+ * it is down.
+ */
 function announcedAddress({ node, selection, lastLease }: OwnFacts, family: Family): Ip {
   const overwrite = readAddress(node.annotations, `${ADDRESS_KEYS[family]}-overwrite`, family);
   const last = lastLease && leaseSide(lastLease, family);
@@ -79,7 +82,10 @@ function announcedAddress({ node, selection, lastLease }: OwnFacts, family: Fami
   return address;
 }
 
-/** A node that announces a floating or second address still sends from its interface's. WireGuard knows its peers by their keys. */
+/**
+ * The addresses from which this node sends, where it announces others, such as a floating or second address. None with WireGuard,
+ * which knows its peers by their keys.
+ */
 function sourceIps(facts: OwnFacts): readonly Ip[] {
   if (facts.config.Encryption !== undefined) return [];
   return networkFamilies(facts.config).flatMap((family) => {
@@ -88,7 +94,7 @@ function sourceIps(facts: OwnFacts): readonly Ip[] {
   });
 }
 
-/** Keeps the MAC that is in use, so that neither a takeover nor a recreated Node loses a packet. */
+/** The MAC to announce. Prefers the MAC that is in use, so that neither a takeover nor a recreated Node loses a packet. */
 function announcedMac({ node, flannelDevices, lastLease }: OwnFacts, family: Family): Mac {
   const last = lastLease && leaseSide(lastLease, family);
   return (

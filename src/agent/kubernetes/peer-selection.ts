@@ -14,11 +14,11 @@ import type { KubeNode } from './node-object.ts';
 
 export interface SkippedNode {
   readonly name: string;
-  /** A clause for users. */
+  /** Why the Node is skipped, as a clause for users. */
   readonly reason: string;
 }
 
-/** Both lists are sorted by name. */
+/** The Nodes that get routes, and the Nodes that do not. Both lists are sorted by name. */
 export interface PeerSelection {
   readonly peers: readonly NodeLease[];
   readonly skipped: readonly SkippedNode[];
@@ -26,7 +26,7 @@ export interface PeerSelection {
 
 export class PeerSelector {
   readonly #config: NetworkConfig;
-  /** Each Node is parsed once. Its lease then stays the same object, which makes snapshots cheap to compare. */
+  /** The result of parsing each Node. Its lease thus stays the same object, which makes snapshots cheap to compare. */
   readonly #parsed = new WeakMap<KubeNode, NodeLease | SkippedNode>();
 
   constructor(config: NetworkConfig) {
@@ -68,7 +68,10 @@ export function announcedLinks({ lease }: NodeLease, addresses: readonly LinkAdd
   });
 }
 
-/** Outside `announcedLinks`, the private address of a node behind NAT may belong to any other host. */
+/**
+ * Drops the source addresses of a peer behind NAT that lie outside `links`. There, a private address may belong to any
+ * other host.
+ */
 export function withVisibleSources(peer: NodeLease, links: readonly Cidr[]): NodeLease {
   if (!peer.isBehindNat || peer.sourceIps === undefined) return peer;
   return { ...peer, sourceIps: peer.sourceIps.filter((ip) => links.some((link) => cidrContains(link, ip))) };
@@ -83,7 +86,7 @@ function leaseOrReason(node: KubeNode, config: NetworkConfig): NodeLease | Skipp
   }
 }
 
-/** Creation times have whole seconds. The name breaks a tie, so that all agents choose the same Node. */
+/** Orders Nodes by creation time, which has whole seconds. The name breaks a tie, so that all agents choose the same Node. */
 function newestFirst(a: KubeNode, b: KubeNode): number {
   if (a.createdAt !== b.createdAt) return a.createdAt > b.createdAt ? -1 : 1;
   return byName(a, b);

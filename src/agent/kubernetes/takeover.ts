@@ -47,7 +47,10 @@ export async function findFlannelDevices(
   return new Map();
 }
 
-/** An agent replaces flannel's routes to its peers, so such a route is newer than the cached leases. */
+/**
+ * Whether flanneld has run since the leases were cached. An agent replaces flannel's routes to its peers, so any such
+ * route is newer.
+ */
 export async function hasFlanneldReturned(
   kernel: NetworkResources['kernel'],
   { config, peers }: NodeLeases,
@@ -71,8 +74,8 @@ export function flannelFound(evidence: string): TsflannelError {
 }
 
 /**
- * Reads the key from flannel's file, or creates it there. So the node keeps its key in a takeover and when it returns
- * to flannel.
+ * Reads the WireGuard key from flannel's file, or creates it there. The node thus keeps its key in a takeover and when
+ * it returns to flannel.
  */
 export async function loadKeyPair(system: System): Promise<KeyPair> {
   const path = flannelKeyPath(system);

@@ -24,7 +24,7 @@ interface CutOff {
   readonly address: Ip;
 }
 
-/** Empty if the name does not resolve in time. The requests to the server then report that. */
+/** The addresses of the API server; none if its name does not resolve in time. The requests to the server then report that. */
 export async function resolveServer(url: string): Promise<readonly Ip[]> {
   const host = new URL(url).hostname.replace(/[[\]]/g, '');
   const lookup = dns.lookup(host, { all: true }).catch(() => []);
@@ -32,7 +32,10 @@ export async function resolveServer(url: string): Promise<readonly Ip[]> {
   return found.flatMap(({ address }) => parseIp(address) ?? []);
 }
 
-/** Throws TsflannelError (exit 7). A running agent reports DNS servers as `range-in-use`. */
+/**
+ * Throws TsflannelError (exit 7) if the pod network would cut the node off from the API server, Services or DNS. A
+ * running agent reports DNS servers as `range-in-use`.
+ */
 export async function requireNarrowNetwork(facts: Facts): Promise<void> {
   const [found] = await wideNetworkProblems(facts);
   if (found !== undefined) throw networkInUse(found.text, found.fix);
@@ -46,7 +49,10 @@ export async function requireNarrowNetwork(facts: Facts): Promise<void> {
   );
 }
 
-/** The Service `kubernetes` stands for the whole Service range, which flannel's role cannot read. */
+/**
+ * Reports a pod network that covers the API server or the Services. The Service `kubernetes` stands for the whole
+ * Service range, which flannel's role cannot read.
+ */
 export async function wideNetworkProblems(facts: Facts): Promise<readonly Problem[]> {
   const found = (await findCutOff(facts, facts.serverIps)) ?? (await findCutOff(facts, serviceIps(facts)));
   return found === null ? [] : [problem('network-too-wide', found)];
@@ -65,7 +71,7 @@ function networkAround({ config }: Facts, address: Ip): Cidr | undefined {
   return networksOf(config).find((network) => cidrContains(network, address));
 }
 
-/** The first of these addresses, if the node can reach none of them. */
+/** The first of these addresses and the network that covers it, if the node could reach none of them; else null. */
 async function findCutOff(facts: Facts, alternatives: readonly Ip[]): Promise<CutOff | null> {
   if (facts.config.Backend.Type === 'alloc') return null;
   let first: CutOff | null = null;
@@ -78,7 +84,10 @@ async function findCutOff(facts: Facts, alternatives: readonly Ip[]): Promise<Cu
   return first;
 }
 
-/** A Service's address needs only a route, because it is translated before any filter sees it. */
+/**
+ * Whether an address within the pod network stays reachable. A Service's address needs only a route, because it is
+ * translated before any filter sees it.
+ */
 async function staysReachable(
   { kernel, watcher, config, settings }: Facts,
   address: Ip,

@@ -9,10 +9,10 @@ export interface DiskSpace {
   readonly sizeBytes: number;
 }
 
-/** One read for each path at a time, because each that hangs takes a thread from the pool that Raft needs. */
+/** The reads under way, one for each path, because each that hangs takes a thread from the pool that Raft needs. */
 const reads = new Map<string, Promise<DiskSpace | null>>();
 
-/** Null if the file system does not respond, or has no size, like a tmpfs without a limit. */
+/** The free and total space at a path; null if the file system does not respond, or has no size, like a tmpfs without a limit. */
 export async function readDiskSpace(path: string): Promise<DiskSpace | null> {
   const reading = reads.get(path) ?? read(path).finally(() => reads.delete(path));
   reads.set(path, reading);

@@ -12,7 +12,10 @@ import type { Ip } from '../../lib/net/ip.ts';
 import { type HealthServerOptions, serveHealth } from './health-server.ts';
 
 const CHECK_MS = 5_000;
-/** The second is the error for any IPv6 address on a kernel that has booted without IPv6. */
+/**
+ * The errors for an address that the host lacks. EAFNOSUPPORT is for any IPv6 address on a kernel that has booted
+ * without IPv6.
+ */
 const MISSING_ADDRESS: readonly unknown[] = ['EADDRNOTAVAIL', 'EAFNOSUPPORT'];
 
 export interface HealthPortOptions extends HealthServerOptions {
@@ -27,10 +30,13 @@ export class HealthPort extends PeriodicCheck {
   #server: HttpServer | null = null;
   /** Why the last attempt to listen has failed. */
   #failure: unknown = null;
-  /** Stays false for an address that works without being on an interface, such as 0.0.0.0. */
+  /** Whether an interface has ever had the address. Stays false for one that works without an interface, such as 0.0.0.0. */
   #wasOnInterface = false;
 
-  /** Throws TsflannelError (exit 1) if the port is taken, or a required address is missing. */
+  /**
+   * Starts the server, or waits for its address. Throws TsflannelError (exit 1) if the port is taken, or a required
+   * address is missing.
+   */
   static async open(options: HealthPortOptions): Promise<HealthPort> {
     const port = new HealthPort(options);
     await port.#listen();

@@ -14,7 +14,7 @@ export interface HealthServerOptions {
   readonly ip: Ip;
   readonly port: number;
   readonly isReady: () => boolean;
-  /** Fails `/readyz?peer`, the readiness probe of a Kubernetes node. */
+  /** Whether no peer has replied yet. That fails `/readyz?peer`, the readiness probe of a Kubernetes node. */
   readonly awaitsFirstReply?: () => boolean;
   /** The text of `/metrics`. */
   readonly metrics: () => Promise<string>;

@@ -214,7 +214,7 @@ function sampleLines({ name, labels }: MetricDefinition, reading: Reading): read
   });
 }
 
-/** Prometheus' buckets are cumulative: each one counts all durations up to its bound. */
+/** The lines of a histogram. Prometheus' buckets are cumulative: each one counts all durations up to its bound. */
 function histogramLines(name: string, { bounds, counts, sumSeconds }: Histogram): readonly string[] {
   let total = 0;
   const buckets = counts.map((count, i) => {

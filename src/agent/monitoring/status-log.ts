@@ -40,7 +40,7 @@ export class StatusLog {
     );
   }
 
-  /** Takes all present problems. `raft` is null without a running replica. */
+  /** Logs what has changed, given all present problems. `raft` is null without a running replica. */
   update(problems: readonly Problem[], raft: Leadership | null): void {
     const nowMs = performance.now();
     this.#episodes = new Map(problems.map((problem) => [keyOf(problem), this.#episodeOf(problem, nowMs)]));
@@ -67,7 +67,7 @@ export class StatusLog {
 
   #logEnded(problems: readonly Problem[], hasLeader: boolean, nowMs: number): void {
     const present = new Set(problems.map(({ code }) => code));
-    // These give way to a worse problem when the quorum is lost, or when the replica stops.
+    // These two problems do not end, but give way to a worse one, when the quorum is lost or the replica stops.
     if (!hasLeader) present.add('voter-missing').add('no-quorum');
 
     for (const [code, sinceMs] of this.#openSinceMs) {
@@ -93,7 +93,10 @@ export class StatusLog {
   }
 }
 
-/** Leaves out what changes while a fault lasts: counts, the diagnosis of a peer, and which voters are missing. */
+/**
+ * The key that identifies a problem over time. It leaves out what changes while a fault lasts: counts, the diagnosis of
+ * a peer, and which voters are missing.
+ */
 function keyOf({ code, severity, peers, text }: Problem): string {
   if (code === 'no-quorum') return code;
   return `${code} ${severity} ${peers?.join() ?? text.replaceAll(/(?<=^| )\d+(?= )/g, '')}`;

@@ -43,7 +43,7 @@ export interface CniKeeperOptions {
   readonly root: string;
   readonly agent: Pick<AgentOptions, 'ipMasq' | 'iptablesResyncMs'>;
   readonly dataPlane: DataPlane;
-  /** Resolves with null if no configuration is to be kept. */
+  /** Reads the settings of the configuration to keep; null if there is none. */
   readonly readSettings: () => Promise<CniSettings | null>;
   /** Called when `isReady` changes. */
   readonly onChange: () => void;
@@ -90,7 +90,10 @@ export class CniKeeper {
     return this.isPublished && !this.problems.some(({ code }) => obstacles.includes(code));
   }
 
-  /** False until the settings are read, and while the runtime waits for the kept configuration. */
+  /**
+   * Whether the runtime lacks nothing from the agent. False until the settings are read, and while the kept
+   * configuration is not published.
+   */
   get isReady(): boolean {
     return this.#isReady;
   }
@@ -120,7 +123,7 @@ export class CniKeeper {
       .flatMap((copy) => [...outdatedProblems(copy, lease), ...shadowProblems(files, copy.path)]);
   }
 
-  /** To be called after each pass of the data plane. */
+  /** Schedules an update if the file should change. Call it after each pass of the data plane. */
   check(): void {
     if (!isDeepStrictEqual(this.#goal(), this.#lastGoal)) this.#worker.wake();
   }
@@ -130,7 +133,7 @@ export class CniKeeper {
     return this.#worker.finish();
   }
 
-  /** The file stays. */
+  /** Stops updating the file, and leaves it in place. */
   close(): Promise<void> {
     return this.#worker.close();
   }
@@ -204,7 +207,7 @@ export class CniKeeper {
     return this.#lease(!hasFirewall) ?? 'unchanged';
   }
 
-  /** Null while this host has no lease or no interface. */
+  /** The values of the configuration that follow the lease; null while this host has no lease or no interface. */
   #lease(ipMasq: boolean): PodNetwork | null {
     const { snapshot, host, iptablesLacks } = this.#options.dataPlane;
     if (snapshot === null || snapshot.own === null || host === null) return null;

@@ -24,10 +24,13 @@ import { peersOf } from '../../linux/proc/connection-peers.ts';
 import type { HostKernel, System } from '../../linux/system.ts';
 import { readAllResolvers } from '../../runtime/containers/resolver-settings.ts';
 
-/** The kernel sends no events for a VPN's own routing table, and none exist for DNS servers. */
+/**
+ * The interval of checks without an event. The kernel sends none for a VPN's own routing table, and none exist for DNS
+ * servers.
+ */
 const INTERVAL_MS = 30_000;
 const SETTLE_MS = 1_000;
-/** A pause is at least this many times as long as listing the routes took, because a router may have a million. */
+/** The pause between checks, as a multiple of the time that listing the routes took, because a router may have a million. */
 const PAUSE_FACTOR = 200;
 
 export class RangeWatch extends PeriodicCheck {

@@ -35,7 +35,10 @@ export interface NetworkResources {
   readonly firewall: Firewall;
   readonly ruleChanges: RuleChanges;
   readonly tables: NftTables;
-  /** For policies, projects and services, so that withdrawing a permission or a replica does not wait for DNS. */
+  /**
+   * The tables of policies, projects and services. They are separate, so that withdrawing a permission or a replica
+   * does not wait for DNS.
+   */
   readonly urgentTables: NftTables;
   readonly sockets: LocalSockets;
   readonly fastPath: FastPath;
@@ -57,7 +60,10 @@ export interface NetworkSettings extends Omit<InterfaceWatcherOptions, 'kernel'>
   readonly resolvers?: () => readonly Ip[];
 }
 
-/** Adds all that has to be closed to `cleanup`. Throws TsflannelError. */
+/**
+ * Opens the kernel, the firewall and the interface watcher. Adds all that has to be closed to `cleanup`. Throws
+ * TsflannelError.
+ */
 export async function openNetworkResources(
   system: System,
   settings: NetworkSettings,
@@ -72,7 +78,7 @@ export async function openNetworkResources(
     log.warn('nft-session-failed', `Running a separate process for each firewall command: ${reason}.`);
   const runtime = serviceRuntime(system.environment);
   const usual = cleanup.add(system.openNftSession(onFailure));
-  // Its process starts with the first policy or service.
+  // This session's nft process starts only with the first policy or service.
   const urgent = cleanup.add(system.openNftSession(onFailure));
   const inSession: Exec = (argv, input) => {
     const subject = input?.split('\n', 1)[0] ?? argv.join(' ');

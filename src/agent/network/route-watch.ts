@@ -17,9 +17,12 @@ import type { Kernel, KernelEvent } from '../../linux/kernel.ts';
 import { ROUTE_PROTOCOL } from '../../linux/ownership.ts';
 import type { Sysctls } from '../../linux/proc/sysctl.ts';
 
-/** The kernel's events cover only the main table, and there only default routes and those to peers. */
+/**
+ * The interval of checks without an event. The kernel's events cover only the main table, and there only default routes
+ * and those to peers.
+ */
 const INTERVAL_MS = 30_000;
-/** Also limits the checks while a routing daemon is busy. */
+/** The pause after an event, which also limits the checks while a routing daemon is busy. */
 const SETTLE_MS = 500;
 
 export interface RouteWatchOptions {

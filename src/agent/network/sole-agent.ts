@@ -22,8 +22,8 @@ export class SoleAgent {
   }
 
   /**
-   * True for an agent with the backend `alloc` beside another agent. It must leave the kernel alone, because it would take
-   * the other's routes and rules for its own leftovers. Those stay while the other agent restarts, so this stays true.
+   * Whether this agent must leave the kernel alone: it has the backend `alloc`, and runs beside another agent, whose
+   * routes and rules it would take for its own leftovers. Those stay while the other agent restarts, so this stays true.
    */
   get isPassive(): boolean {
     if (this.#lock !== null) return false;

@@ -55,7 +55,7 @@ export function agentApi(agent: RunningAgent): AgentApi {
     return { data: what(replica, localState(replica)), staleMs: replica.staleMs() };
   };
   const asMember = ({ signal }: Call): AgentOperation => ({ agent, replica: requireReplica(), signal });
-  /** For queries to other hosts, which need no disk. */
+  /** Like `asMember`, but also accepts a halted replica. For queries to other hosts, which need no disk. */
   const asReader = ({ signal }: Call): AgentOperation => ({
     agent,
     replica: requireReplica(cluster.connectedReplica),

@@ -81,7 +81,10 @@ export async function change<K extends CommandResultKind>(
   return result;
 }
 
-/** A missing response is blamed on the quorum only if most voters are missing. Other errors stay as they are. */
+/**
+ * Removes the advice about the quorum from the error for a missing response, unless most voters are missing. Other
+ * errors stay as they are.
+ */
 export function explainUnconfirmed(replica: Replica, error: unknown): unknown {
   if (!(error instanceof UnconfirmedError)) return error;
   const canVote = (voter: ReplicaId): boolean =>

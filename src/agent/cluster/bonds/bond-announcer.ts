@@ -17,7 +17,7 @@ import type { BondRecords } from './bond-records.ts';
 /** The pauses before a peer that is off, or runs an older version, is told again. */
 const RETRY_MS_MIN = 500;
 const RETRY_MS_MAX = 15_000;
-/** A peer that has the MACs is told again after this time, because a downgrade makes it forget them. */
+/** The interval at which a peer that has the MACs is told again, because a downgrade makes it forget them. */
 const REPEAT_MS = 600_000;
 const TOLD_AT_ONCE = 8;
 
@@ -34,7 +34,7 @@ export class BondAnnouncer implements AsyncDisposable {
   readonly #worker: Worker;
   /** The MACs to which `#deliveries` applies. */
   #announced: readonly Mac[] = [];
-  /** By replica, because a host that joins again has lost its records. */
+  /** When each peer is told next. The key is the replica, because a host that joins again has lost its records. */
   #deliveries = new Map<ReplicaId, Delivery>();
 
   constructor(network: HostNetwork, cluster: Querier, records: BondRecords, log: Log) {
@@ -56,7 +56,7 @@ export class BondAnnouncer implements AsyncDisposable {
     return macs?.slice(0, BOND_MACS_MAX) ?? [];
   }
 
-  /** To be called when the interface or the members may have changed. */
+  /** Schedules an announcement. Call it when the interface or the members may have changed. */
   wake(): void {
     // A host that had such a bond once must withdraw its MACs from the peers that were off then.
     if (this.macs.length > 0 || this.#records.get(this.#network.nodeId) !== undefined) this.#worker.wake();

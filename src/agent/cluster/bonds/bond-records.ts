@@ -34,12 +34,12 @@ export class BondRecords {
     if (this.#records.size > 0) dataPlane.setBondMacs(new Map(this.#records));
   }
 
-  /** Undefined for a host that has never had a balancing bond. */
+  /** The MACs that a host has announced; undefined if it has never had a balancing bond. */
   get(host: NodeId): readonly Mac[] | undefined {
     return this.#records.get(host);
   }
 
-  /** Resolves when the record is on the disk. Throws TsflannelError. */
+  /** Records a host's MACs, and resolves when they are on the disk. Throws TsflannelError. */
   async set(host: NodeId, macs: readonly Mac[]): Promise<void> {
     if (macs.join() !== (this.#records.get(host) ?? []).join()) {
       this.#records.set(host, macs);
@@ -51,7 +51,7 @@ export class BondRecords {
     await this.#saved;
   }
 
-  /** Responds to an announcement. Throws TsflannelError, after which the peer repeats it. */
+  /** Fetches the MACs of a host that has announced a change. Throws TsflannelError, after which the peer announces it again. */
   async fetch(host: NodeId): Promise<void> {
     if (!this.#peers().has(host)) throw new TsflannelError(notResponding());
     const admit = this.#limits.get(host) ?? rateLimit(RATE);

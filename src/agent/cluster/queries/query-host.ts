@@ -15,9 +15,9 @@ import { type Parser, unlessMalformed } from '../../../lib/text/strict-json.ts';
 import { askMember, askOverOpenSessions } from './query-route.ts';
 
 /**
- * `unreachable`: no valid response came in time, or the host is not a member. `old`: the host, or every voter that could
- * forward the query, does not know it. `busy`: a later attempt may succeed. `refused`: any other error of the host.
- * `voters-only`: this host is a learner, and has not sent the query.
+ * Why a query got no response. `unreachable`: no valid response came in time, or the host is not a member. `old`: the
+ * host, or every voter that could forward the query, does not know it. `busy`: a later attempt may succeed. `refused`:
+ * any other error of the host. `voters-only`: this host is a learner, and has not sent the query.
  */
 export type QueryFailure = 'unreachable' | 'old' | 'busy' | 'refused' | 'voters-only';
 
@@ -41,10 +41,13 @@ const FAILURES: ReadonlyMap<string, QueryFailure> = new Map([
   // The host has not yet learnt that this one has joined, or that it votes.
   ['not-a-member', 'busy'],
 ]);
-/** A learner's queries to other learners pass through a voter, which forwards only so many at a time. */
+/**
+ * The most queries that a learner sends at once. Its queries to other learners pass through a voter, which forwards
+ * only so many at a time.
+ */
 const FORWARDED_AT_ONCE = 48;
 
-/** Queries any host. This host responds without the network and to every query, and throws its errors. */
+/** Sends a query to any host. A query to this host needs no network and no permission, and its errors are thrown. */
 export async function queryHost<Q extends HostQuery>(
   cluster: Querier,
   host: NodeId,

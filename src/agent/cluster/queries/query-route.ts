@@ -14,8 +14,9 @@ import { TsflannelError } from '../../../lib/errors.ts';
 type AskingReplica = Pick<Replica, 'id' | 'raft' | 'reachesAgent' | 'ask'>;
 
 /**
- * Resolves with the response of `target`, which must be another member; undefined if it is not responding. The error
- * `not-understood` means that the target, or every voter that could forward the query, runs an older version.
+ * Sends a query to `target`, which must be another member. Resolves with the response; undefined if it is not
+ * responding. The error `not-understood` means that the target, or every voter that could forward the query, runs an
+ * older version.
  */
 export async function askMember(
   replica: AskingReplica,
@@ -82,7 +83,10 @@ function isPeer({ id, raft }: AskingReplica, target: ReplicaId): boolean {
   return raft.configuration.voters.some((voter) => voter === id || voter === target);
 }
 
-/** The member that can tell whether `target` is connected: itself or the leader; null while there is no leader. */
+/**
+ * The member that can tell whether `target` is connected: `target` itself if this host keeps a session with it, or else
+ * the leader; null while there is no leader.
+ */
 export function firstHop(replica: AskingReplica, target: ReplicaId): ReplicaId | null {
   return isPeer(replica, target) ? target : replica.raft.leader;
 }

@@ -121,13 +121,16 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
   return described.sort((a, b) => Number(a.state === 'stopped') - Number(b.state === 'stopped'));
 }
 
-/** After a power cut, Docker still lists the addresses of the containers that it has not started again. */
+/**
+ * Removes a stopped container's addresses. After a power cut, Docker still lists those of containers that it has not
+ * restarted.
+ */
 function withoutFormerAddresses(container: EngineContainer): EngineContainer {
   if (container.state !== 'stopped') return container;
   return { ...container, endpoints: container.endpoints.map((each) => ({ ...each, addresses: [] })) };
 }
 
-/** For a container on the network where it has these addresses. */
+/** Names another container with the same MAC, on the network where `container` has these addresses. */
 function macFields(
   sharedMacs: readonly SharedMac[],
   container: string,
@@ -217,7 +220,10 @@ export function forLearners(containers: readonly HostContainer[]): readonly Host
   });
 }
 
-/** The containers that ran when their host last announced its DNS names. Only a generated name tells the Compose service. */
+/**
+ * Rebuilds a host's running containers from the DNS names that it last announced. The Compose service is known only if
+ * Compose generated the container's name.
+ */
 export function announcedContainers(
   announced: readonly NamedContainer[],
   named: readonly NetworkSettings[],

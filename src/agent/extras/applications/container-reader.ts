@@ -61,7 +61,10 @@ export class ContainerReader {
     return this.#all.filter(({ removed }) => !removed);
   }
 
-  /** To be called at every change of the containers, so that their history is complete. */
+  /**
+   * Reads the containers again if an input has changed. Call it at every change of the containers, so that their
+   * history is complete.
+   */
   update(): void {
     const { engine, services, data } = this.#agent.extras;
     const { dataPlane } = this.#agent.network;

@@ -107,7 +107,10 @@ export function applicationsDocument({ hosts, restricted, networks, directory }:
   };
 }
 
-/** The last result of `onHost`. An unchanged container keeps its identity between polls, and so what is cached about it. */
+/**
+ * The last result of `onHost` for each container. An unchanged container thus stays the same object between polls, which
+ * keeps other caches valid.
+ */
 const placed = new WeakMap<HostContainer, Container>();
 
 function onHost(container: HostContainer, { host, stale }: SurveyedHost): Container {

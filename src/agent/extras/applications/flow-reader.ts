@@ -37,7 +37,7 @@ const DENIAL_BYTES_MAX: number = 512 << 10;
 const PAUSE_MS_MIN = 200;
 /** How long a caller waits for a read before it gets the last result instead. */
 const WAIT_MS = { first: 1_500, later: 400 } as const;
-/** An older result is not worth returning while a read is under way. */
+/** The age up to which the last result is good enough to return while a read is under way. */
 const RESULT_AGE_MS_MAX = 5_000;
 
 const STILL_READING: FlowReport = {

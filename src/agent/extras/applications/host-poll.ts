@@ -2,22 +2,25 @@
 import { deadline, untilAborted } from '../../../lib/async/deadline.ts';
 import type { QueryFailure } from '../../cluster/queries/query-host.ts';
 
-/** A result of this age is reused. */
+/** The age up to which a result is reused without a new request. */
 const FRESH_MS = 200;
-/** Up to this age a result stands in for one that takes longer than WAIT_MS. `unreachable` does at any age. */
+/** The age up to which the last result is used if a request takes longer than WAIT_MS. `unreachable` is used at any age. */
 const USABLE_MS = 3_000;
 const WAIT_MS = 700;
 
 export class HostPoll<T extends object> {
   /** The last report, which stays when the host stops responding. */
   report: T | null = null;
-  /** Null if the last request got a report. */
+  /** Why the last request failed; null if it got a report. */
   failure: QueryFailure | null = null;
   #settledAtMs = Number.NEGATIVE_INFINITY;
   /** The wait for the request that is under way; null if none is. */
   #request: Promise<void> | null = null;
 
-  /** Sends the request unless one is under way, and resolves when the fields are as current as is worth waiting for. */
+  /**
+   * Sends the request unless one is under way. Resolves when `report` and `failure` are updated, or a late response is
+   * not worth the wait.
+   */
   async refresh(send: () => Promise<T | QueryFailure>): Promise<void> {
     const ageMs = performance.now() - this.#settledAtMs;
     if (ageMs < FRESH_MS) return;

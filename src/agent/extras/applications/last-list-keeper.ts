@@ -26,9 +26,9 @@ import { LastListStore } from './last-list-store.ts';
 export interface LastListOptions {
   readonly nodeId: NodeId;
   readonly directory: string;
-  /** Undefined while this host has no replica. */
+  /** Whether this host is a voter; undefined while it has no replica. */
   readonly isVoter: () => boolean | undefined;
-  /** Resolves with undefined if the host gives no report. */
+  /** Queries a host for its containers. Resolves with undefined if the host gives no report. */
   readonly query: (
     host: NodeId,
     query: QueryOf<'containers' | 'all-containers'>,
@@ -37,16 +37,19 @@ export interface LastListOptions {
   readonly onError: (error: unknown) => void;
 }
 
-/** In a larger cluster a learner keeps only its own list, because voters have to forward its queries. */
+/**
+ * The largest cluster in which a learner keeps all lists. In a larger one it keeps only its own, because voters have to
+ * forward its queries.
+ */
 const HOSTS_FOR_LEARNERS_MAX = 16;
-/** How long changes gather. With FETCHES_MAX, this bounds the rate of queries. */
+/** How long changes are collected before a fetch. With FETCHES_MAX, this bounds the rate of queries. */
 const GATHER_MS = 300;
 const FETCHES_MAX = 4;
-/** A deployment is followed at once, and a crash loop is not. */
+/** The rate limit for fetches from one host. It follows a deployment at once, but not a crash loop. */
 const HOST_RATE = { burst: 40, intervalMs: 10_000 };
-/** The size of all lists as JSON. A list that exceeds its host's share is not kept. */
+/** The size limit of all lists as JSON. A list that exceeds its host's share is not kept. */
 const LISTS_BYTES_MAX: number = 32 << 20;
-/** One host after the other is queried at this interval, for the changes that the catalog does not show. */
+/** The interval at which the hosts are queried in turn, for the changes that the catalog does not show. */
 const TURN_MS = 15_000;
 
 export class LastListKeeper implements Feature {
@@ -59,7 +62,10 @@ export class LastListKeeper implements Feature {
   readonly #due = new Set<NodeId>();
   readonly #underWay = new Set<NodeId>();
   readonly #rates = new TokenBuckets({ ...HOST_RATE, keysMax: MEMBERS_MAX });
-  /** The hosts whose drain this agent has observed, until their next list. A later one may be from after a reboot. */
+  /**
+   * The hosts whose drain this agent has observed, until their next list arrives. Only that list shows what ran at the
+   * drain; a later list may be from after a reboot.
+   */
   readonly #justDrained = new Set<NodeId>();
   /** The hosts whose lists are kept; none until the catalog is complete. */
   #hosts: ReadonlyMap<NodeId, CatalogHost> = new Map();
@@ -73,7 +79,7 @@ export class LastListKeeper implements Feature {
     this.#turns = new Worker({ run: async () => this.#takeTurn(), intervalMs: TURN_MS, onError });
   }
 
-  /** A learner does not get what it has stored as a voter. */
+  /** The last list of a host. A learner gets only what learners may see, even if it stored the list as a voter. */
   get(host: NodeId): LastList | undefined {
     const list = this.#store.lists.get(host);
     if (list === undefined || this.#seesAllOf(host)) return list;
@@ -141,7 +147,10 @@ export class LastListKeeper implements Feature {
     this.#fetcher.wake(delayMs);
   }
 
-  /** Does not wait for the responses, so that a host which has just gone delays no other. */
+  /**
+   * Starts the fetches that are due. Does not wait for the responses, so that a host which has just gone down delays no
+   * other.
+   */
   async #fetchDue(signal: AbortSignal): Promise<void> {
     await this.#store.loaded;
     const nowMs = performance.now();

@@ -10,7 +10,7 @@ import { accepts } from '../../../lib/text/strict-json.ts';
 import { type LastList, lastList } from './last-list.ts';
 
 const FORMAT: StateFormat<LastList> = { schema: lastList, bytesMax: 4 << 20, parentMode: 0o700 };
-/** How long changes gather before they are written. */
+/** How long changes are collected before they are written. */
 const SAVE_MS = 60_000;
 const RETRY_MS = 60_000;
 
@@ -42,7 +42,7 @@ export class LastListStore implements AsyncDisposable {
     if (this.#lists.delete(host)) this.#saveSoon(host);
   }
 
-  /** For lists that could not be fetched again after a crash. */
+  /** Writes the changed lists at once. Meant for lists that could not be fetched again after a crash. */
   saveNow(): void {
     if (this.#unsaved.size > 0) this.#writer.wake();
   }
@@ -57,7 +57,7 @@ export class LastListStore implements AsyncDisposable {
     this.#writer.wake(SAVE_MS);
   }
 
-  /** A damaged file counts as missing. */
+  /** Reads the stored lists. A damaged file counts as missing. */
   async #load(onError: (error: unknown) => void): Promise<void> {
     if (!existsSync(this.#directory)) return;
     for (const name of await readdir(this.#directory)) {

@@ -42,7 +42,7 @@ export function nextList(
   return { version, seenMs: nowMs, containers, ranAtDrain };
 }
 
-/** A job of `compose run` is meant to end, so it is left out. */
+/** The sorted names of the running containers. A job of `compose run` is meant to end, so it is left out. */
 function runningNames(containers: readonly HostContainer[]): readonly string[] {
   return containers
     .filter(({ state, oneOff }) => state === 'running' && !oneOff)
@@ -50,7 +50,7 @@ function runningNames(containers: readonly HostContainer[]): readonly string[] {
     .sort();
 }
 
-/** A host that has rebooted does not know which addresses its containers had, so the two lists are compared. */
+/** Adds the addresses that containers have lost since the list `before`. A host that has rebooted cannot report them itself. */
 function withFormerAddresses(
   containers: readonly HostContainer[],
   before: readonly HostContainer[],
@@ -76,8 +76,8 @@ function withFormerAddresses(
 }
 
 /**
- * The containers of a host that gives no current list. Its DNS names are `announced` until its agent stops, so
- * they tell what has started or stopped since the `last` list.
+ * The best guess at the containers of a host that gives no current list. Its DNS names stay `announced` until its agent
+ * stops, so they tell what has started or stopped since the `last` list.
  */
 export function lastKnownContainers(
   last: readonly HostContainer[],

@@ -13,7 +13,7 @@ import { announcedContainers } from './container-list.ts';
 import { lastKnownContainers } from './last-list.ts';
 import type { LastListKeeper } from './last-list-keeper.ts';
 
-/** `own` are this host's containers, stopped ones too. */
+/** Creates the advice for this host's containers. `own` lists them all, stopped ones too. */
 export function projectAdvice(
   catalog: Catalog,
   own: readonly HostContainer[],

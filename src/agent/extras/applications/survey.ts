@@ -25,7 +25,7 @@ import { lastKnownContainers, namesWithoutContainer } from './last-list.ts';
 
 /** The flows that all hosts together may report, which bounds the time to merge them. */
 const CLUSTER_FLOWS_MAX = 25_000;
-/** How long a host keeps its containers while its runtime is stopped. The runtime may have been uninstalled. */
+/** How long a host's last containers are still shown while its runtime is stopped. The runtime may have been uninstalled. */
 const WITHOUT_RUNTIME_MS = 24 * 3_600_000;
 
 /** What is known of one host. */
@@ -36,7 +36,7 @@ class Host {
   list: readonly HostContainer[] | null = null;
   /** Whether the host has sent a longer list than it may. */
   isCut = false;
-  /** Unix time in ms. */
+  /** When the host was last seen, as Unix time in ms. */
   lastSeenMs: number | null = null;
 }
 
@@ -57,7 +57,7 @@ export class ApplicationSurvey implements Disposable {
     this.#agent = agent;
   }
 
-  /** Throws TsflannelError before this host has received the log. */
+  /** Surveys all hosts; concurrent callers share one survey. Throws TsflannelError before this host has received the log. */
   applications(replica: Replica, withConnections: boolean): Promise<Applications> {
     const running =
       this.#running.get(withConnections) ??
@@ -195,7 +195,10 @@ export class ApplicationSurvey implements Disposable {
     };
   }
 
-  /** The last list from a host's runtime. The one that is kept also has former addresses, and outlasts this survey. */
+  /**
+   * The last list from a host's runtime. Prefers the list of `lastLists`, which also has former addresses and outlasts
+   * this survey.
+   */
   #listOf(nodeId: NodeId, state: ApplicationHost['state']): readonly HostContainer[] {
     const kept = this.#agent.extras.lastLists?.get(nodeId);
     const isUsable =
@@ -203,7 +206,10 @@ export class ApplicationSurvey implements Disposable {
     return isUsable ? kept.containers : (this.#host(nodeId).list ?? []);
   }
 
-  /** When this host or a voter last heard from each member, as Unix time in ms. A learner could make the times up. */
+  /**
+   * When this host or a voter last heard from each member, as Unix time in ms. Learners' reports are ignored, because
+   * they could be forged.
+   */
   #lastHeard(replica: Replica): ReadonlyMap<ReplicaId, number> {
     const times = new Map<ReplicaId, number>();
     const add = (id: ReplicaId, atMs: number): void =>

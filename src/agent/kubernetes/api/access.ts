@@ -19,7 +19,7 @@ export interface ApiAccess {
   };
 }
 
-/** Throws TsflannelError (exit 2) unless the text is an HTTP or HTTPS URL. The default scheme is HTTPS. */
+/** Normalises the API server's URL; the default scheme is HTTPS. Throws TsflannelError (exit 2) unless it is HTTP or HTTPS. */
 export function parseServer(text: string): string {
   const withScheme = text.includes('://') ? text : `https://${text}`;
   if (!/^https?:/.test(withScheme) || !URL.canParse(withScheme))
@@ -31,7 +31,7 @@ export function parseServer(text: string): string {
   return origin + pathname.replace(/\/$/, '');
 }
 
-/** Throws TsflannelError (exit 2), with `fix` as its advice, if the file has no usable content. */
+/** Reads a text file. Throws TsflannelError (exit 2), with `fix` as its advice, if it has no usable content. */
 export async function readRequiredFile(path: string, fix: string): Promise<string> {
   const bytes = await readFileBounded(path, FILE_BYTES_MAX).catch((error: unknown) => {
     throw configError(`Cannot read ${path}: ${systemReason(error)}.`, fix);

@@ -21,11 +21,11 @@ import type { ApiAccess } from './access.ts';
 import { parseRetryAfter } from './retry.ts';
 
 export interface ApiLimits {
-  /** After decompression. */
+  /** The size limit of a response, after decompression. */
   readonly responseBytes: number;
   readonly eventBytes: number;
   readonly connectMs: number;
-  /** For a whole response, and for the headers of a watch. */
+  /** The time limit for a whole response, and for the headers of a watch. */
   readonly responseMs: number;
   /** After this long without an event, a watch ends with QuietWatch. */
   readonly silenceMs: number;
@@ -42,7 +42,7 @@ export const API_LIMITS: ApiLimits = {
   silenceMs: 90_000,
 };
 
-/** TCP keepalives notice a server that has lost power long before `silenceMs`. */
+/** The idle time before TCP keepalives, which notice a server that has lost power long before `silenceMs`. */
 const KEEPALIVE_MS = 15_000;
 const ERROR_BYTES_MAX = 64 << 10;
 const MESSAGE_LENGTH_MAX = 300;
@@ -65,18 +65,21 @@ export class ApiError extends HostError {
 
 export class ResponseTooLong extends ApiError {}
 
-/** Either nothing has changed, or the watch is stuck. Only another request can tell which. */
+/**
+ * The error of a watch without events. Either nothing has changed, or the watch is stuck; only another request can tell
+ * which.
+ */
 export class QuietWatch extends ApiError {}
 
 type RequestKind = 'get' | 'watch' | { readonly patch: object };
 
-/** Requests reject with ApiError. */
+/** Sends requests to the API server. They reject with ApiError. */
 export class ApiClient {
   readonly #readAccess: () => Promise<ApiAccess>;
   readonly #limits: ApiLimits;
   #server = '';
 
-  /** Reads the credentials once, so that a mistake in them ends the start. Throws TsflannelError. */
+  /** Creates a client. Reads the credentials once, so that a mistake in them ends the start. Throws TsflannelError. */
   static async open(
     readAccess: () => Promise<ApiAccess>,
     limits: ApiLimits = API_LIMITS,
@@ -95,7 +98,7 @@ export class ApiClient {
     return this.#server;
   }
 
-  /** `action` completes the sentence "Cannot ...". */
+  /** The problem for a failed request. `action` completes the sentence "Cannot ...". */
   problemOf(action: string, { message, status }: ApiError): Problem {
     return problem('kube-api-failed', { server: this.#server, action, reason: message, status });
   }
@@ -110,8 +113,8 @@ export class ApiClient {
   }
 
   /**
-   * Resolves when the server has accepted the watch. The events end with the connection. They throw ApiError if an event is
-   * malformed or too long, or if the server stops sending.
+   * Opens a watch, and resolves with its events once the server has accepted it. They end with the connection. Reading them
+   * throws ApiError if an event is malformed or too long, or if the server stops sending.
    */
   async watch<T>(path: string, parse: Parser<T>, signal: AbortSignal): Promise<AsyncIterable<T>> {
     const response = await this.#send(path, 'watch', signal).catch((error: unknown) => {
@@ -199,7 +202,10 @@ async function* readEvents<T>(
   }
 }
 
-/** A broken connection counts as the end of the stream, because load balancers routinely reset long connections. */
+/**
+ * Yields a watch's data, and throws QuietWatch after `silenceMs` without any. A broken connection counts as the end of
+ * the stream, because load balancers routinely reset long connections.
+ */
 async function* readChunks(response: IncomingMessage, silenceMs: number): AsyncGenerator<Buffer> {
   const silence = new QuietWatch(`the watch has delivered nothing for ${silenceMs / 1_000} s`);
   const timer = setTimeout(() => response.destroy(silence), silenceMs);
@@ -224,7 +230,7 @@ function decode<T>(bytes: Buffer, parse: Parser<T>): T {
   }
 }
 
-/** The API server explains an error in the body. A proxy in front of it may send anything. */
+/** The error for a failed response. The API server explains it in the body, but a proxy in front of it may send anything. */
 async function errorOf(response: IncomingMessage): Promise<ApiError> {
   const message = await readBody(response, ERROR_BYTES_MAX)
     .then((body) => decode(body, openObject({ message: string })).message)

@@ -18,7 +18,7 @@ import { parseFirstDocument } from './yaml-document.ts';
 const FIX =
   'Give --kubeconfig-file a file whose current context has a server, and a token or a client certificate.';
 
-/** kubectl writes null for an empty list or object. */
+/** Makes a field optional and nullable, because kubectl writes null for an empty list or object. */
 function maybe<T>(parse: Parser<T>): Parser<T | null | undefined> {
   return optional(nullable(parse));
 }
@@ -55,7 +55,7 @@ const UNSUPPORTED = ['exec', 'auth-provider', 'username', 'as', 'proxy-url'] as 
 
 type Settings = Parsed<typeof clusterFields> & Parsed<typeof userFields>;
 
-/** `apiUrl` replaces the file's server. Throws TsflannelError (exit 2). */
+/** Reads the server and credentials from a kubeconfig. `apiUrl` replaces the file's server. Throws TsflannelError (exit 2). */
 export async function readKubeconfig(path: string, apiUrl: string | null): Promise<ApiAccess> {
   const settings = await readSettings(path);
   const readFile = (name: string): Promise<string> => readRequiredFile(resolve(dirname(path), name), FIX);

@@ -3,7 +3,10 @@ import { backoffMs } from '../../../lib/async/backoff.ts';
 
 const FIRST_MS = 100;
 const LONGEST_MS = 10_000;
-/** Bounds the time for which one wrong response keeps a node from learning of new Nodes. */
+/**
+ * The longest Retry-After that is honoured, so that one wrong response cannot keep a node from learning of new Nodes
+ * for long.
+ */
 const RETRY_AFTER_MS_MAX = 300_000;
 
 /**

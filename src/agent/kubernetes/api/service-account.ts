@@ -7,7 +7,10 @@ import { type ApiAccess, configError, parseServer, readRequiredFile } from './ac
 const ACCOUNT_DIRECTORY = '/var/run/secrets/kubernetes.io/serviceaccount';
 const FIX = 'Run the agent in a pod that mounts the token of its service account, or add --kubeconfig-file.';
 
-/** `apiUrl` replaces the address, and also works without an account, as with `kubectl proxy`. Throws TsflannelError. */
+/**
+ * Reads the server and credentials of the pod's service account. `apiUrl` replaces the address, and also works without
+ * an account, as with `kubectl proxy`. Throws TsflannelError.
+ */
 export async function readServiceAccount(
   { environment, root }: Pick<System, 'environment' | 'root'>,
   apiUrl: string | null,

@@ -3,7 +3,7 @@ import { DecodeError } from '../../../lib/text/strict-json.ts';
 
 const DEPTH_MAX = 64;
 
-/** Ignores further documents, as kubectl does. Throws DecodeError. */
+/** Parses the first YAML document, and ignores further ones, as kubectl does. Throws DecodeError. */
 export async function parseFirstDocument(text: string): Promise<unknown> {
   await requireShallow(text);
   const { parseDocument } = await import('yaml');
@@ -17,7 +17,10 @@ export async function parseFirstDocument(text: string): Promise<unknown> {
   }
 }
 
-/** The library has no limit of its own, and would first build the whole tree. */
+/**
+ * Throws DecodeError if the text is nested too deeply. The library has no limit of its own, and would first build the
+ * whole tree.
+ */
 async function requireShallow(text: string): Promise<void> {
   const { Lexer, Parser } = await import('yaml');
   const parser = new Parser();

@@ -108,7 +108,7 @@ async function install(
   };
 }
 
-/** Resolves with the configuration's revision. After a lost response, a later one may have replaced it. */
+/** Commits a configuration, and resolves with its revision. After a lost response, a later revision may have replaced it. */
 async function commit(
   operation: Operation,
   expectedRevision: number,

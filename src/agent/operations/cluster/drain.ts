@@ -32,7 +32,7 @@ type ContainerFindings = Pick<
 >;
 const NO_EFFECT: ContainerFindings = { withdrawn: [], remaining: [] };
 
-/** A null `node` is this host. */
+/** Drains or resumes a member, and waits until the hosts act on it. A null `node` is this host. */
 export async function setDrained(
   operation: Operation<'extras'>,
   node: string | null,
@@ -99,7 +99,10 @@ async function listContainers(
   return { containers, incomplete: truncated || host?.state !== 'ok' || host.warnings.length > 0 };
 }
 
-/** Other drained voters do not count, because they may go down at any moment. */
+/**
+ * Whether the voters would lack a quorum without this member. Other drained voters do not count, because they may go
+ * down at any moment.
+ */
 function isNeededForQuorum(replica: Replica, { replicaId }: Member): boolean {
   const { voters } = replica.raft.configuration;
   const stays = (voter: ReplicaId): boolean =>

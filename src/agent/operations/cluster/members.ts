@@ -113,7 +113,7 @@ export async function removeMember(operation: Operation, node: string, yes: bool
   return { node: refOf(member), subnet, released: subnet !== null && isReleased };
 }
 
-/** Resolves with whether the host's subnet is free. */
+/** Removes a host from the cluster, and resolves with whether its subnet is free. */
 async function remove(operation: Operation, nodeId: NodeId, keepsLease: boolean): Promise<boolean> {
   const { replica } = operation;
   if (nodeId === replica.identity.nodeId) {

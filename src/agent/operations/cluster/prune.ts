@@ -28,7 +28,10 @@ export function listGoneHosts(operation: Operation, downForMs: number): Promise<
   return findGoneHosts(operation, { downForMs });
 }
 
-/** Checks the hosts again, because they may have returned while the user read the list. */
+/**
+ * Removes the hosts that the user has confirmed. Checks them again, because they may have returned while the user read
+ * the list.
+ */
 export function pruneHosts(
   operation: Operation,
   confirmed: Required<Omit<Search, 'onGone'>>,

@@ -7,7 +7,10 @@ import type { LocalParts } from '../../extras/agent-parts.ts';
 import type { Operation } from '../operation.ts';
 
 const APPLY_TIMEOUT_MS = 5_000;
-/** The warnings that stand for the refused rules of a feature. DNS has its own list, and the other features have `DataPlane.failures`. */
+/**
+ * The codes of the warnings that mean that a feature's rules were refused. DNS has its own list, and the other features have
+ * `DataPlane.failures`.
+ */
 const FEATURE_WARNINGS: readonly string[] = ['fast-path-unavailable', 'relay-rules-failed'];
 
 /** Throws TsflannelError (exit 1) if a host has refused the rules of a network that was just created. */

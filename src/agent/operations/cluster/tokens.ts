@@ -59,7 +59,10 @@ export function joinCommand(agent: CoreParts, token: string): string {
     : joinLine(token, options.dnsName ?? ip, options.port);
 }
 
-/** The tokens that the leader accepts. An outdated one is marked: its secret still counts until it is revoked. */
+/**
+ * The tokens that the leader accepts. Marks a token that CA replacements have nearly or wholly outdated: its secret
+ * still counts until it is revoked.
+ */
 export function listTokens(replica: Replica, state: ClusterState): readonly TokenEntry[] {
   const now = { time: replica.clusterTime, wallMs: Date.now() };
   return [...state.tokens.values()]

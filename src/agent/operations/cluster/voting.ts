@@ -19,7 +19,7 @@ import {
 import type { VotingState } from '../../../diagnose/status/agent-state.ts';
 import { deadline } from '../../../lib/async/deadline.ts';
 
-/** A voter that takes longer to respond counts as failed. The voters would elect a new leader after the same time. */
+/** How long a voter may take to respond before it counts as failed. The voters would elect a new leader after the same time. */
 const RESPONSE_MS = 1_000;
 /** How long voters get to connect to each other after a promotion or restart, before they count as disconnected. */
 const SETTLE_MS = 250;
@@ -82,7 +82,10 @@ export interface LearnerComparisons {
   readonly undecided: readonly ReplicaId[];
 }
 
-/** The learners that matter most for `target` are compared now. For the others, their own claims count. */
+/**
+ * Finds the learners whose state has diverged. Those that matter most for `target` are compared now; for the others,
+ * their own claims count.
+ */
 export async function compareLearners(
   replica: Replica,
   state: ClusterState,
@@ -114,7 +117,10 @@ function learnersToCheck(replica: Replica, state: ClusterState, target: Member):
     .slice(0, CONNECT_TARGETS_MAX);
 }
 
-/** Until a change of the voters is complete, a quorum also needs a majority of the former voters. */
+/**
+ * The failure tolerance of the former voters. Until a change of the voters is complete, a quorum also needs a majority
+ * of them.
+ */
 async function outgoingTolerance(replica: Replica, outgoing: readonly ReplicaId[]): Promise<number> {
   if (outgoing.length === 0) return Number.POSITIVE_INFINITY;
   return failureTolerance(outgoing, await sessions(replica, outgoing));

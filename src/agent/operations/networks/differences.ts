@@ -8,7 +8,7 @@ type Options = Omit<NamedNetworkOptions, 'hostAccess'> & { readonly hostAccess?:
 type Settings = Options & Pick<NamedNetwork, 'name' | 'range' | 'internal'>;
 type Value = string | readonly string[];
 
-/** The order of a list has no effect, and so does not count. */
+/** Whether two values of an option are equal. The order of a list has no effect, and so does not count. */
 export function isSameValue(a: Value | undefined, b: Value | undefined): boolean {
   if (typeof a !== 'object' || typeof b !== 'object') return a === b;
   return a.every((entry) => b.includes(entry)) && b.every((entry) => a.includes(entry));
@@ -22,7 +22,7 @@ function optionDifferences(present: Options, requested: Options): readonly strin
     .map(([flag, value]) => `${flag} is ${valueText(value)}, requested ${valueText(wanted[flag])}`);
 }
 
-/** Names all that differs (exit 7); null if the networks are equal. */
+/** The error (exit 7) that names every difference between two networks; null if they are equal. */
 export function differenceError(present: Settings, requested: Settings): UserError | null {
   const { name, range, internal } = present;
   const permanent: string[] = [];

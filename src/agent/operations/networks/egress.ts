@@ -3,7 +3,10 @@ import type { NamedNetwork } from '../../../cluster/state/networks/named-network
 import { exceptedProjects, type Restrictions } from '../../../config/restrictions.ts';
 import { EXIT, shortList, type UserError, userError } from '../../../lib/errors.ts';
 
-/** Only an enforced policy keeps a container from taking the address of another project's. */
+/**
+ * The error for `--allow-to` exceptions of single projects without an enforced policy; else null. Only such a policy
+ * keeps a container from taking the address of another project's.
+ */
 export function exceptionError(
   name: string,
   changes: Restrictions,
@@ -21,7 +24,7 @@ export function exceptionError(
   );
 }
 
-/** Hosts keep records for a network that has a list of projects, so an audit starts an empty one. */
+/** Adds an empty list of projects when an audit starts, because hosts keep records only for a network that has such a list. */
 export function withProjectList(changes: Restrictions, before: Restrictions): Restrictions {
   const needsList = changes.egress === 'audit' && before.egressProjects === undefined;
   return needsList ? { egressProjects: [], ...changes } : changes;
@@ -45,7 +48,10 @@ export function egressNotices(network: NamedNetwork): readonly string[] {
   return notices;
 }
 
-/** An audit may be meant for just one further project. */
+/**
+ * Warns that going from `--egress internet` to `audit` opens the LAN for all projects. The user may have meant just one
+ * further project.
+ */
 export function reopeningNotices({ name, egress }: NamedNetwork, changes: Restrictions): readonly string[] {
   if (egress !== 'internet' || changes.egress !== 'audit') return [];
   return [

@@ -56,7 +56,10 @@ import {
 } from './restrictions.ts';
 
 const POLL_MS = 100;
-/** A shorter prefix is more likely a name, such as `db`, and must not select a network to remove by chance. */
+/**
+ * The shortest id prefix that selects a network. A shorter one is more likely a name, such as `db`, and must not remove
+ * a network by chance.
+ */
 const ID_PREFIX_MIN = 6;
 
 const isPending = ({ state }: NetworkHost): boolean => state === 'pending';
@@ -70,7 +73,7 @@ export function listNetworks(replica: Replica, state: ClusterState): readonly Ne
     .sort((a, b) => (a.name < b.name ? -1 : 1));
 }
 
-/** Works without a quorum, from this host's copy of the state. */
+/** The details of a network, with its state on each host. Works without a quorum, from this host's copy of the state. */
 export async function inspectNetwork(
   operation: Operation<'network' | 'extras'>,
   reference: string,
@@ -81,8 +84,8 @@ export async function inspectNetwork(
 }
 
 /**
- * Throws TsflannelError: a name or range that is taken (exit 7) or that this cluster cannot have (exit 2), or a host that
- * refuses the network's rules (exit 1).
+ * Creates a network, and waits until the responding hosts have it. Throws TsflannelError: a name or range that is taken
+ * (exit 7) or that this cluster cannot have (exit 2), or a host that refuses the network's rules (exit 1).
  */
 export async function createNetwork(
   operation: Operation<'network' | 'extras'>,
@@ -102,7 +105,7 @@ export async function createNetwork(
   }
 }
 
-/** Without `subnet`, any range will do. */
+/** Throws TsflannelError unless the existing network has the requested settings. Without `subnet`, any range will do. */
 function requireEqual(
   { replica }: Operation,
   state: ClusterState,
@@ -172,7 +175,10 @@ async function awaitNetwork(
   return detailsOf(operation, state, network, hosts);
 }
 
-/** Throws TsflannelError (exit 1) for an unknown network or host, or restrictions that a host cannot apply. */
+/**
+ * Changes a network's options, and waits until the responding hosts apply them. Throws TsflannelError (exit 1) for an
+ * unknown network or host, or restrictions that a host cannot apply.
+ */
 export async function updateNetwork(
   operation: Operation<'network' | 'extras'>,
   params: Params<'networkUpdate'>,
@@ -273,8 +279,9 @@ function checkRange(state: ClusterState, occupied: readonly RangeInUse[], range:
 }
 
 /**
- * Throws TsflannelError: running containers (exit 7); without `yes` also stopped containers, and hosts whose containers are
- * not known (exit 9). A container that is connected after this check keeps the Docker network on its host, which the result shows.
+ * Removes a network, and waits for the responding hosts. Throws TsflannelError: running containers (exit 7); without `yes` also
+ * stopped containers, and hosts whose containers are not known (exit 9). A container that is connected after this check keeps the
+ * Docker network on its host, which the result shows.
  */
 export async function removeNetwork(
   operation: Operation<'network' | 'extras'>,

@@ -18,7 +18,7 @@ import { unmatchedOnNetwork } from '../../../services/catalog/unmatched-entries.
 import { isSameValue } from './differences.ts';
 import { egressNotices, withProjectList } from './egress.ts';
 
-/** Those of the wanted restrictions that change something, so that a default raises no feature level. */
+/** The wanted restrictions that change something. The others are left out, so that a default raises no feature level. */
 export function changedRestrictions(wanted: Restrictions, before: Restrictions = {}): Restrictions {
   const present = new Map(Object.entries({ ...NO_RESTRICTIONS, ...restrictionsOf(before) }));
   const given = Object.entries(restrictionsOf(wanted));
@@ -27,8 +27,9 @@ export function changedRestrictions(wanted: Restrictions, before: Restrictions =
 }
 
 /**
- * Enforcement starts and ends by way of `audit`. In that mode all hosts learn each other's containers and load
- * their rules, so no permitted packet is dropped while one host enforces and another does not.
+ * Whether a change of the policy must pass through `audit`, as the start and end of enforcement do. In that mode all
+ * hosts learn each other's containers and load their rules, so no permitted packet is dropped while one host enforces
+ * and another does not.
  */
 export function needsAuditStep(before: Restrictions, { policy }: Restrictions): boolean {
   return policy === 'enforce' || (policy === 'open' && before.policy === 'enforce');
@@ -83,7 +84,7 @@ export function permissionsOn(
     .sort((a, b) => (a.server < b.server ? -1 : 1));
 }
 
-/** Names the options that have no effect, as a mistyped entry has none. */
+/** The notices for options and entries that have no effect, such as a mistyped entry. */
 export function restrictionNotices(network: NamedNetwork, hosts: readonly CatalogHost[]): readonly string[] {
   const { name, allowFrom = [] } = network;
   const notices: string[] = [];

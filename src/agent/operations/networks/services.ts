@@ -13,7 +13,7 @@ export function byNetworkAndName(a: ServiceEntry, b: ServiceEntry): number {
   return `${a.network} ${a.name}` < `${b.network} ${b.name}` ? -1 : 1;
 }
 
-/** `reference` is NAME or NAME.NETWORK. Throws TsflannelError unless it means exactly one service. */
+/** Finds the service that NAME or NAME.NETWORK refers to. Throws TsflannelError unless there is exactly one. */
 export function findService(services: readonly ServiceEntry[], reference: string): ServiceEntry {
   const wanted = reference.toLowerCase();
   const found = services.filter(
@@ -30,7 +30,10 @@ export function findService(services: readonly ServiceEntry[], reference: string
   );
 }
 
-/** Throws TsflannelError if the service has containers, and without `yes` if it may have some (exit 9). */
+/**
+ * Releases a service's address. Throws TsflannelError if the service has containers, and without `yes` if it may have
+ * some (exit 9).
+ */
 export async function removeService(
   operation: Operation<'network' | 'extras'>,
   { service: reference, yes }: Params<'serviceRemove'>,

@@ -103,7 +103,10 @@ function rangeOf({ protocol, first, last }: PortRange): PortRange {
   return { protocol, first, last };
 }
 
-/** The ports that the host would newly take from its own programs. Under `all` it has kept those so far. */
+/**
+ * The ports that a host would newly take from its own programs. As an entry host under `--on all`, it has left those to
+ * its programs so far.
+ */
 function portsToCheck(
   state: ClusterState,
   ports: readonly PortRange[],
@@ -117,7 +120,10 @@ function portsToCheck(
   return ports.filter((port) => !unchanged.some((old) => isSameRange(old, port))).map(rangeOf);
 }
 
-/** Throws TsflannelError. An outdated host is left to the check of the feature level. */
+/**
+ * Throws TsflannelError if a host cannot take its role for these ports. An outdated host is left to the check of the
+ * feature level.
+ */
 async function checkHost(
   { agent, signal }: Operation,
   { nodeId, name }: Member,

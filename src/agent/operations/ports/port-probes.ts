@@ -14,10 +14,10 @@ import { isServing } from '../../../services/ports/targets.ts';
 import type { LocalParts } from '../../extras/agent-parts.ts';
 import type { HostNetwork } from '../../network/host-network.ts';
 
-/** An entry host with several target hosts holds back a refusal for three seconds. */
+/** The timeout of a test connection. An entry host with several target hosts holds back a refusal for three seconds. */
 const CONNECT_MS = 4_000;
 
-/** Whether forwarded ports take this address of the host. */
+/** Whether this host has an address, and so forwards ports on it. Loopback addresses do not count. */
 export async function hasAddress({ kernel, dataPlane }: HostNetwork, address: Ip): Promise<boolean> {
   if (address === dataPlane.snapshot?.own?.attributes.publicIp) return true;
   const { addresses } = await kernel.interfaces();
@@ -25,8 +25,8 @@ export async function hasAddress({ kernel, dataPlane }: HostNetwork, address: Ip
 }
 
 /**
- * Connects only to a port that this host forwards. Its rules send one client always to the same target host, so it also
- * connects to each of the others.
+ * Tests a TCP port, if this host forwards it. Its rules send one client always to the same target host, so each of the
+ * others is tested too.
  */
 export async function testPort(
   agent: LocalParts,
@@ -46,7 +46,10 @@ export async function testPort(
   return { connection, targetConnections };
 }
 
-/** Leaves out a target host that gets all connections, and one that gets none for a known reason. */
+/**
+ * Connects to the target hosts of a port. Leaves out a host that gets all connections, and one that gets none for a
+ * known reason.
+ */
 async function testTargets(
   network: HostNetwork,
   { targets, active }: PortPlan,

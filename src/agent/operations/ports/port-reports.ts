@@ -20,12 +20,12 @@ import { hasAddress } from './port-probes.ts';
 
 interface Report {
   readonly member: Member;
-  /** Undefined if the host gave none. */
+  /** The host's response; undefined if it gave none. */
   readonly response: ResponseTo<'ports'> | undefined;
   readonly failure: QueryFailure | null;
 }
 
-/** Each of the chosen hosts responds once it has applied this host's log. */
+/** Queries the chosen hosts for their ports. Each responds once it has applied this host's log. */
 export async function gatherReports(
   { agent, replica, signal }: Operation,
   isChosen: (member: Member) => boolean,
@@ -54,7 +54,7 @@ export async function describePorts(
   }));
 }
 
-/** Null unless `host` is a name or an IPv4 address of an entry host of that port. */
+/** Has an entry host examine a forwarded port. Null unless `host` is a name or an IPv4 address of an entry host of that port. */
 export async function examinePort(
   operation: Operation<'network'>,
   { host, protocol, port: number }: Params<'portWhy'>,
@@ -73,7 +73,10 @@ export async function examinePort(
   };
 }
 
-/** The member records have only some of a host's addresses, so the entry hosts are queried for any other. */
+/**
+ * The report of the entry host that `host` names. Member records have only some of a host's addresses, so the entry
+ * hosts are queried for any other.
+ */
 async function reportOfEntry(
   operation: Operation<'network'>,
   port: ForwardedPort,
@@ -96,12 +99,12 @@ async function reportOfEntry(
   return owners.length === 1 ? owners[0] : undefined;
 }
 
-/** Throws TsflannelError unless `node` is a member. */
+/** The forwarded ports for which `node` is the last entry or target host. Throws TsflannelError unless it is a member. */
 export function lastRolesOf(state: ClusterState, node: string): readonly LastRole[] {
   return lastRolesOfAll(state, [orThrow(memberToChange(state, node)).member.nodeId]);
 }
 
-/** The same for several hosts that are removed together. */
+/** Like `lastRolesOf`, for several hosts that are removed together. */
 export function lastRolesOfAll(state: ClusterState, leaving: readonly NodeId[]): readonly LastRole[] {
   const staying = [...state.members.keys()].filter((host) => !leaving.includes(host));
   return state.ports.flatMap((port): readonly LastRole[] => {

@@ -28,7 +28,7 @@ export function whyResponder(agent: RunningAgent): (query: QueryOf<'why'>) => Pr
   };
 }
 
-/** Queries that arrive while the checks run share that run. */
+/** Creates the handler that runs the checks of `doctor` for another host. Queries that arrive during a run share it. */
 export function checksResponder(
   { dataDir, runDir }: Directories,
   readRecord: typeof readThisHost = readThisHost,

@@ -10,7 +10,7 @@ import { hostStatus } from './host-status.ts';
 
 const STATUSES_AT_ONCE = 16;
 
-/** When `signal` aborts, the hosts that have not responded yet are returned without a version. */
+/** The version of each member. When `signal` aborts, the hosts that have not responded yet are returned without one. */
 export async function hostVersions(
   agent: RunningAgent,
   signal: AbortSignal,

@@ -1,4 +1,4 @@
-/** The function that responds to each host query. The RPC server has checked before that the sender may make it. */
+/** The function that responds to each host query. The RPC server has already checked the sender's permission. */
 import type { HostQuery, QueryMethod, QueryOf } from '../../../cluster/rpc/queries/registry.ts';
 import { isBug } from '../../../lib/async/supervisor.ts';
 import { TsflannelError } from '../../../lib/errors.ts';

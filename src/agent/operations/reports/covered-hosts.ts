@@ -6,7 +6,7 @@ import type { AgentState } from '../../../diagnose/status/agent-state.ts';
 import { KernelError } from '../../../linux/kernel.ts';
 import type { AgentParts } from '../../extras/agent-parts.ts';
 
-/** One problem for each such network. `unreachable` has the ids of the hosts. */
+/** One problem for each local network that covers the address of a host. `unreachable` has the ids of the hosts to check. */
 export async function coveredHostProblems(
   { network, extras: { engine } }: AgentParts,
   unreachable: ReadonlySet<string>,

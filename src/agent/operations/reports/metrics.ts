@@ -83,7 +83,10 @@ export async function scrapeNetwork(
   return metricsText(inputs);
 }
 
-/** Also true where the subnet is left to another runtime, or where containers use named networks instead. */
+/**
+ * Whether a network of Docker has this host's subnet; null if unknown. Also true where the subnet is left to another
+ * runtime, or containers use named networks instead.
+ */
 function dockerHasSubnet(agent: RunningAgent): boolean | null {
   const { state } = agent.extras.engine;
   const leases = containerNetwork(agent.network.dataPlane.snapshot)?.leases;

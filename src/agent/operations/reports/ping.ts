@@ -85,7 +85,10 @@ interface Destination {
   readonly lease: Lease;
 }
 
-/** Finds the holder of `ip`. Otherwise `target` must name a host, which stands for the base address of its subnet. */
+/**
+ * The destination of a ping: `ip` and the lease that contains it, or else the base address of the subnet of the host
+ * that `target` names.
+ */
 export function findDestination(
   network: HostNetwork,
   target: string,
@@ -134,7 +137,7 @@ function containerAddress(agent: Pick<AgentParts, 'cluster' | 'extras'>, target:
   return holder && addressesOf(holder)[0];
 }
 
-/** A service's address stands for that of a replica which gets connections; any other for itself. */
+/** Replaces a service address with that of a replica which gets connections. Any other address is returned as it is. */
 function replicaBehind(agent: LocalParts, ip: Ip | undefined): Ip | undefined {
   const service = listServices(agent).find(({ address }) => address === ip);
   const replica = service?.replicas.find(({ active }) => active);

@@ -30,7 +30,7 @@ import type { HostNetwork } from '../../network/host-network.ts';
 import { type HostLeases, holderOf, leasesForPacket } from '../queries/host-view.ts';
 import { pathsToPeer } from './network-state.ts';
 
-/** Throws TsflannelError. */
+/** Locates an address, and finds the way that the sender's packets take to it. Sends no probe. Throws TsflannelError. */
 export async function survey(
   agent: AgentParts,
   { host, sender }: Origin,
@@ -64,7 +64,7 @@ function surveyCluster(
   route: Route | null,
 ): Attempt {
   const { ip } = connection;
-  // Without a sender, a network's policy needs one that it permits.
+  // Without a given sender, an address that the network's policy permits is used.
   const verdict = restrictionVerdict(host, connection);
   const from = verdict.kind === 'passes' ? verdict.from : connection.from;
   const { own } = leasesFor(agent.network, { ip, from });

@@ -14,7 +14,10 @@ import { type EngineClient, EngineError } from '../../../runtime/engine/engine-c
 import type { LocalParts, RunningExtras } from '../../extras/agent-parts.ts';
 import { hostTopology } from '../../extras/host-topology.ts';
 
-/** An inspection hangs while its container does, and so does a file on a dead network file system. */
+/**
+ * The time limit for reading a container. An inspection hangs while its container does, and so does a file on a dead
+ * network file system.
+ */
 const READ_MS = 4_000;
 const NEIGHBOURS_MAX = 64;
 const ALPINE_RELEASE = '/etc/alpine-release';
@@ -75,7 +78,7 @@ async function observeSearch(
   return { search: { fault, isAlpine: release !== null } };
 }
 
-/** The agent does not keep the aliases of containers that have nothing to do with the cluster. */
+/** Inspects the neighbours whose aliases the agent has not kept, because they have nothing to do with the cluster. */
 async function inspectNeighbours(
   extras: RunningExtras,
   topology: Topology,
@@ -93,7 +96,10 @@ async function inspectNeighbours(
   return inspected;
 }
 
-/** `onHost` is the file that is mounted at `path`. An agent in a container does not see it. */
+/**
+ * Reads a file of a container; null if that fails. Tries `onHost` first, the file that is mounted at `path`, and then
+ * the runtime, because an agent in a container does not see that file.
+ */
 async function readFile(
   agent: LocalParts,
   file: { readonly container: string; readonly path: string },
@@ -110,7 +116,7 @@ async function readFile(
   return archived ?? null;
 }
 
-/** Undefined if the runtime fails, or does not respond in time. */
+/** Sends a request to the runtime; undefined if it fails, or gets no response in time. */
 async function askRuntime<T>(
   { engine: { client } }: RunningExtras,
   signal: AbortSignal,

@@ -67,7 +67,7 @@ function queryOf(
   return asksAsHost ? observeQueryOfHost(agent, name, ipFamily(ip)) : observeQuery(agent, host, sender, name);
 }
 
-/** For a service, examines the replicas that get connections. */
+/** Examines a destination address, or for a service the replicas that get connections. */
 async function observeDestination(
   agent: RunningAgent,
   origin: Origin,

@@ -69,7 +69,7 @@ export async function forwardingNotices(
   return [lines.join('\n')];
 }
 
-/** docker0 always has IPv4, even if it does not exist yet. */
+/** Whether Docker uses an address family. docker0 always has IPv4, even if it does not exist yet. */
 function isUsedByDocker(family: Family, { addresses }: HostInterfaces): boolean {
   return (
     family === 4 ||

@@ -11,7 +11,7 @@ import { LABELS, networkDriver } from '../../../runtime/networks/network-driver.
 import { runtimeOf } from '../../../runtime/runtimes.ts';
 import type { TeardownResult } from '../../control/local-api.ts';
 
-/** Removes those without containers. `markerPath` is the file that exists while Docker may have any. */
+/** Removes the networks that have no containers. `markerPath` is the file that exists while Docker may have any named network. */
 export async function removeDockerNetworks(
   socket: EngineSocket,
   markerPath: string,

@@ -56,7 +56,7 @@ export async function manualSteps(system: System, runDir: string, runtime: Runti
   };
 }
 
-/** The quoted commands that delete these tables, given with their families, and those of the drop-ins that exist. */
+/** The quoted commands that delete these tables, each given with its family, and the drop-ins that exist. */
 export function removalCommands(
   tables: readonly string[],
   dropIns: readonly { readonly path: string }[],
