@@ -12,8 +12,8 @@ interface Batch<Result> {
 const PER_ARGUMENT: readonly ExitCode[] = [EXIT.failed, EXIT.conflict, EXIT.unsafe];
 
 /**
- * Continues after an error as Docker does. The exit code is that of the first error.
- * If any argument succeeded, the JSON document lists those, and the errors go to standard error.
+ * Calls `batch.call` for each argument, and continues after an error as Docker does. The exit code is that of the first
+ * error. If any argument succeeded, the JSON document lists those, and the errors go to standard error.
  */
 export async function forEach<Result>(
   context: Context,

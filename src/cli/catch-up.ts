@@ -24,11 +24,14 @@ const SCOPES: Readonly<Partial<Record<MethodName, Scope>>> = {
   why: 'cluster',
 };
 
-/** Once for each command, so that the web UI and `--watch` pay for it only at their start. */
+/** Has the agent catch up once for each command, so that the web UI and `--watch` pay for it only at their start. */
 export class CatchUp {
   readonly #requests = new Map<Scope, Promise<unknown>>();
 
-  /** Throws TsflannelError if the agent does not respond, which the method itself would do too. */
+  /**
+   * Waits for the catch-up that `method` needs, if any. Throws TsflannelError if the agent does not respond, as the
+   * method itself would.
+   */
   async before(method: MethodName, request: (scope: Scope) => Promise<unknown>): Promise<void> {
     const scope = SCOPES[method];
     if (scope === undefined) return;

@@ -15,7 +15,10 @@ export interface CommandSpec {
   readonly topic?: string;
   /** Replaces the arguments of `usage` in the help, where commander cannot express them. */
   readonly synopsis?: string;
-  /** Lists of commands show it up to the first semicolon, and that part has to fit one line of 80 columns. */
+  /**
+   * What the command does. Lists of commands show it up to the first semicolon, and that part has to fit one line of 80
+   * columns.
+   */
   readonly summary: string;
   readonly options?: readonly OptionHelp[];
   /** Replaces the help of the global option `--timeout`. */

@@ -62,7 +62,7 @@ export interface CliDeps {
   readonly root?: string;
 }
 
-/** This host's copy of the cluster state is reported as stale from this age on. Heartbeats keep it far fresher. */
+/** The age from which this host's copy of the cluster state is reported as stale. Heartbeats keep it far fresher. */
 const STALE_MS_MIN = 3_000;
 
 export class Context {

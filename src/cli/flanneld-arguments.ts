@@ -13,7 +13,7 @@ export interface Invocation {
 const IGNORED =
   /^--?(v|vmodule|log_backtrace_at|etcd-(endpoints|prefix|keyfile|certfile|cafile|username|password))(=|$)/;
 
-/** Returns an invocation without `--kube-subnet-mgr` unchanged. */
+/** Translates flanneld's options and variables into tsflannel's. Returns an invocation without `--kube-subnet-mgr` unchanged. */
 export function fromFlanneld(given: Invocation): Invocation {
   const translated = {
     words: translateWords(given.words),

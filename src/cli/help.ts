@@ -7,7 +7,7 @@ import { programDirectory } from '../lib/program/version.ts';
 import { optionGroups } from './option-groups.ts';
 
 const DEFAULT_WIDTH = 80;
-/** The Debian package keeps the manual apart from the program. */
+/** Where the Debian package keeps the manual, apart from the program. */
 const DEBIAN_MANUAL = '/usr/share/doc/tsflannel/docs';
 
 /** The end of the program's own help. The container image has no manual. */
@@ -26,7 +26,7 @@ The manual begins with getting-started.md, in:
   ${manual ?? "the folder docs of tsflannel's repository"}`;
 }
 
-/** Replaces commander's layout, which indents every text by the longest option of the whole page. */
+/** Formats a command's help. Commander's own layout indents every text by the longest option of the whole page. */
 export function formatHelp(command: Command, helper: Help): string {
   const paragraphs = [
     `Usage: ${usageOf(command, helper)}`,
@@ -37,12 +37,15 @@ export function formatHelp(command: Command, helper: Help): string {
   return `${paragraphs.join('\n\n')}\n`;
 }
 
-/** Commander writes `rm|remove`, but the help lists aliases apart. */
+/** A command's usage line without its alias. Commander writes `rm|remove`, but the help lists aliases apart. */
 function usageOf(command: Command, helper: Help): string {
   return helper.commandUsage(command).replace(`${command.name()}|${command.alias()}`, command.name());
 }
 
-/** A command's arguments, and what follows a semicolon in its summary, are left to its own help. */
+/**
+ * The lists of commands by topic. A command's arguments, and what follows a semicolon in its summary, are left to its
+ * own help.
+ */
 function commandLists(parent: Command, helper: Help): readonly string[] {
   const commands = helper.visibleCommands(parent);
   const width = Math.max(...commands.map((command) => command.name().length));

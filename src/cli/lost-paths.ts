@@ -8,9 +8,9 @@ import type { Context } from './context.ts';
 import { PathComparison, type PathFindings, type Reports } from './path-comparison.ts';
 import { ASKED_AT_ONCE } from './text/status-all.ts';
 
-/** An agent needs 15 s to name the cause for a path that has never worked. */
+/** The longest wait for the paths. An agent needs 15 s to name the cause for a path that has never worked. */
 const WAIT_MS = 20_000;
-/** A tunnel whose settings have changed may count as up for this long, because of earlier probes. */
+/** How long a tunnel whose settings have changed may still count as up because of earlier probes. */
 const OUTDATED_MS = 3_500;
 const POLL_MS = 500;
 /** The most pairs, and the most hosts, that the text names. The JSON document has all. */
@@ -34,7 +34,10 @@ async function readReports(context: Context): Promise<Reports> {
   });
 }
 
-/** A failed query must not make the command fail, because the change may be committed already. */
+/**
+ * The result of a query, or `fallback` if it fails. The command must not fail then, because the change may be committed
+ * already.
+ */
 async function orElse<T>(query: Promise<T>, fallback: T): Promise<T> {
   try {
     return await query;
@@ -63,7 +66,7 @@ export async function awaitPaths(context: Context, before: Reports): Promise<Pat
   }
 }
 
-/** Null if there is nothing to warn of. */
+/** The warning about lost paths and unreachable hosts; null if there are none. */
 export function pathsWarning({ unreachable, silentHosts }: PathFindings, undo: string): string | null {
   const lines: string[] = [];
   if (unreachable !== undefined) {

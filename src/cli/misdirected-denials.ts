@@ -5,9 +5,9 @@ import { shortList, TsflannelError } from '../lib/errors.ts';
 import type { Context } from './context.ts';
 
 export interface SortedDenials {
-  /** Those for which a label may be suggested. */
+  /** The denials for which a label may be suggested. */
   readonly intended: readonly Denial[];
-  /** One for each of the others, and for each network that was not checked on all hosts. */
+  /** A warning for each other denial, and for each network that was not checked on all hosts. */
   readonly warnings: readonly string[];
 }
 
@@ -30,7 +30,10 @@ export async function withoutMisdirected(
   return { intended, warnings };
 }
 
-/** While the client's project has no running container of a service, its name leads to that of another project. */
+/**
+ * Says that the client may have meant a service of its own project; else null. While that service has no running
+ * container, its name leads to another project's.
+ */
 function absentNamesake(
   { client, server, network }: Denial,
   containers: readonly Container[],

@@ -11,14 +11,20 @@ const SET_UP =
   'On the first host, create a cluster with "tsflannel init --detach". ' +
   'On any other, run the "tsflannel join" line that "tsflannel token create" prints on a voter.';
 
-/** Returns any other error unchanged. On a marked host this asks the voters, so it is called only for an error that is shown. */
+/**
+ * Adds the cause and the next step to the error for a missing agent, and returns any other error unchanged. On a host that is
+ * marked as rolled back or copied this asks the voters, so call it only for an error that is shown.
+ */
 export async function explainMissingAgent(error: unknown, context: Context): Promise<unknown> {
   if (!(error instanceof TsflannelError) || error.refusal.code !== 'agent-not-running') return error;
   const { text, fix } = (await obstacleMessage(context)) ?? (await startMessage(error.refusal, context));
   return TsflannelError.of('agent-not-running', EXIT.noAgent, text, fix, { cause: error });
 }
 
-/** For a Kubernetes node or a marked host, whose agent a user cannot simply start; otherwise null. */
+/**
+ * The message for a host whose agent a user cannot simply start: a Kubernetes node, or a host that is marked as rolled
+ * back or copied. Otherwise null.
+ */
 async function obstacleMessage({ directories, deps }: Context): Promise<Message | null> {
   const { nodeDirectory } = await import('../cluster/state/leases/node-record.ts');
   // A missing agent cannot tell its platform. This directory exists before the node's record, which needs the API server.
@@ -31,7 +37,10 @@ async function obstacleMessage({ directories, deps }: Context): Promise<Message 
   return problem('agent-not-running', await (await deps.recovery()).readStoppedAgent(directories));
 }
 
-/** Keeps the general message where the membership is unknown, as for a user who may not read it. */
+/**
+ * The message with the step that starts this host's agent. Keeps the general one if the membership is unknown, as for a
+ * user who may not read it.
+ */
 async function startMessage(general: Message, context: Context): Promise<Message> {
   const { directories } = context;
   const { loadClusterFile } = await import('../cluster/cluster-file.ts');
@@ -50,7 +59,7 @@ async function startMessage(general: Message, context: Context): Promise<Message
   return { text, fix: `Start it with "${await startCommand(context)}".` };
 }
 
-/** `work`, whose failure for lack of an agent is explained. */
+/** Awaits `work`, and explains its error if no agent is running. */
 export async function explained<T>(context: Context, work: Promise<T>): Promise<T> {
   try {
     return await work;

@@ -5,7 +5,7 @@ export interface OptionGroup<T> {
   readonly options: readonly T[];
 }
 
-/** A list of up to this many options is quick to scan without groups. */
+/** The most options that are listed without groups, because so few are quick to scan. */
 const UNGROUPED_MAX = 15;
 
 /** The names of the options in each group, in the order of the help. A command shows those that it has. */

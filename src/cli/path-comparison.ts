@@ -31,11 +31,11 @@ interface HostView {
 }
 
 export class PathComparison {
-  /** These three are keyed by node id. */
+  /** The hosts' reports by node id: from before the change, the latest of each host, and those of the last round. */
   readonly #before: ReadonlyMap<string, HostView>;
   readonly #latest = new Map<string, HostView>();
   #responding: ReadonlyMap<string, HostView> = new Map();
-  /** The hosts whose last report is a settled one. */
+  /** The hosts that have reported since their tunnels had time to settle. */
   readonly #settled = new Set<string>();
   #members: Reports;
 
@@ -44,7 +44,10 @@ export class PathComparison {
     this.#members = before;
   }
 
-  /** Until `isSettled`, a tunnel may be up because of earlier probes, or unverified because it is new. */
+  /**
+   * Adds a round of reports. Until `isSettled`, a tunnel may be up because of earlier probes, or unverified because it
+   * is new.
+   */
   add(reports: Reports, isSettled: boolean): void {
     if (reports.length > 0) this.#members = reports;
     this.#responding = viewsOf(reports);

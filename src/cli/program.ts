@@ -154,7 +154,7 @@ export async function execute(typed: readonly string[], deps: CliDeps): Promise<
   }
 }
 
-/** Commander throws after it has printed the help or the version. */
+/** Rethrows any error except the one that commander throws after it has printed the help or the version. */
 function ignorePrintedHelp(error: unknown): void {
   if (!(error instanceof CommanderError)) throw error;
 }

@@ -13,7 +13,7 @@ const BLOCKED_VOTER_PROBLEMS: readonly string[] = ['voter-accepts-nobody', 'prom
 
 export function viewReader(ask: Ask): () => Promise<NetworkView> {
   let areVotersSound = false;
-  // Each host would query every voter for its status. That is left to this host for as long as it finds nothing.
+  // Each host would query every voter for its status. Only this host does so, for as long as it finds no problem.
   const askHost = withoutWaitingForSilent((id) =>
     ask('hostStatus', { id, ...(areVotersSound && { withoutVoting: true }) }),
   );

@@ -14,8 +14,8 @@ import { normaliseName, splitName } from '../services/catalog/name-grammar.ts';
 import { usageError } from './usage-errors.ts';
 
 /**
- * `NAME`, `PROJECT/SERVICE`, `/CONTAINER` or `[IPv6]`, with an optional `:PORT` or `:PORT/udp`. A DNS name has at most 253
- * characters and a final dot.
+ * Matches a target: `NAME`, `PROJECT/SERVICE`, `/CONTAINER` or `[IPv6]`, with an optional `:PORT` or `:PORT/udp`. A DNS
+ * name has at most 253 characters and a final dot.
  */
 const TARGET =
   /^(?:\[([\da-f:.]{1,64})\]|((?:[\w-]{0,63}\/)?[\w.-]{1,254}))(?::(\d{1,5})(?:\/(tcp|udp))?)?$/i;
@@ -63,7 +63,7 @@ export function withoutUrl(text: string): string {
   return `${url.hostname}:${port}${scheme === 'udp' ? '/udp' : ''}`;
 }
 
-/** `name` is an address, or a name in lower case. Throws TsflannelError. */
+/** Splits a target into name, port and protocol. `name` is an address, or a name in lower case. Throws TsflannelError. */
 export function parseTarget(text: string): Pick<Question, 'port' | 'protocol'> & { readonly name: string } {
   const bare = parseIp(text);
   if (bare !== undefined) return { name: bare, port: undefined, protocol: 'tcp' };
@@ -129,7 +129,10 @@ export function sendersNamed(index: ContainerIndex, name: string): readonly Cont
   );
 }
 
-/** A container's own name comes before a Compose service, because it has no other. Throws TsflannelError. */
+/**
+ * Narrows the senders to one Compose project. A container's own name comes before a Compose service, because the
+ * container has no other. Throws TsflannelError if several projects remain.
+ */
 function ofOneProject(name: string, senders: readonly Container[]): readonly Container[] {
   const typed = normaliseName(name);
   const exact = senders.filter((one) => [typed, splitName(typed)[0]].includes(one.name.toLowerCase()));

@@ -19,7 +19,10 @@ interface PortQuestion {
   readonly node: string | undefined;
 }
 
-/** `examineAddress` examines the same question as if no port were forwarded. Throws TsflannelError. */
+/**
+ * Explains a target that may be a forwarded port. `examineAddress` examines the same target as if no port were
+ * forwarded. Throws TsflannelError.
+ */
 export async function askWhyPort<Report extends { readonly conclusion: Conclusion }>(
   context: Context,
   { text, source, node }: PortQuestion,

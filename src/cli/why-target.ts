@@ -29,10 +29,10 @@ import { usageError } from './usage-errors.ts';
 import { composeTarget, parseTarget, sendersNamed, withoutUrl } from './why-arguments.ts';
 import { askWhyPort } from './why-port.ts';
 
-/** The errors of a learner, and of an older agent, for which the list of containers has to do. */
+/** The errors of a learner or an older agent that cannot examine the target. The list of containers is then used alone. */
 const CANNOT_EXAMINE: readonly string[] = ['not-a-voter', 'not-understood', 'not-of-this-host'];
 
-/** Without facts if the target has no address to examine. */
+/** The result of `why`. It has no facts if the target has no address to examine. */
 export type WhyReport = Omit<WhyAnswer, 'facts'> & { readonly facts: WhyAnswer['facts'] | null };
 
 export interface WhyRequest {
@@ -46,7 +46,7 @@ export interface WhyRequest {
   readonly mayBeLookup?: boolean;
 }
 
-/** Throws TsflannelError. */
+/** Examines a target, and returns the conclusion with its facts. Throws TsflannelError. */
 export async function askWhy(context: Context, written: WhyRequest): Promise<WhyReport> {
   const request = { ...written, text: withoutUrl(written.text) };
   return await askWhyPort(context, request, () => askWhyAddress(context, request));
@@ -102,7 +102,7 @@ async function identify(
   return { ...question, target: name, meant: containerMeant(index, name, client) ?? named };
 }
 
-/** Undefined for an address that no listed container has. Throws TsflannelError. */
+/** The container that `--from` means; undefined for an address that no listed container has. Throws TsflannelError. */
 async function findSender(
   context: Context,
   index: ContainerIndex,
@@ -120,7 +120,10 @@ async function findSender(
   return holders.find((holder) => holder.node.id === host);
 }
 
-/** Replicas may fare differently, so the one on the host of `--host` counts, and otherwise that which runs on this host. */
+/**
+ * Chooses among the sender's replicas, which may fare differently: the one on the host of `--host`, or else the one that
+ * runs on this host.
+ */
 async function nearestSender(
   context: Context,
   candidates: readonly Container[],
@@ -179,7 +182,10 @@ async function examine(context: Context, question: Question, node?: string): Pro
   return answer;
 }
 
-/** Any address tells its host which container is meant. Agents up to 0.4.0 need the one that faces the target. */
+/**
+ * The sender's address, by which its host finds the container. Any will do, but agents up to 0.4.0 need the one that
+ * faces the target.
+ */
 function senderAddress({ source, client, meant }: Question): Ip | null {
   const own = client === undefined ? [] : [...addressesFor(client, meant), ...allAddressesOf(client)];
   return parseIp(source ?? '') ?? own[0] ?? null;
@@ -200,13 +206,13 @@ async function expectedAddress(
   return addresses.find((each) => from === null || ipFamily(each) === ipFamily(from)) ?? addresses[0];
 }
 
-/** The addresses of a container on the cluster's network that it shares with the other one, or else on all. */
+/** A container's addresses on the cluster network that it shares with `other`, or else on all of the cluster's networks. */
 function addressesFor(container: Container, other?: Container): readonly Ip[] {
   const network = other && commonNetwork(container, other);
   return network && network.kind !== 'local' ? network.addresses : addressesOf(container);
 }
 
-/** The host that the target is a name or the address of, if a container or a port is asked about. */
+/** The name of the host that the target names or is the address of. Undefined unless a sender or a port is given. */
 async function hostAt(
   context: Context,
   question: Question,
@@ -224,7 +230,10 @@ async function hostAt(
     ?.nodeName;
 }
 
-/** A host needs no access for the addresses of its own containers, but does for their names and services. */
+/**
+ * The named network to which a sender in the host's network needs access, if any. A host needs none for the addresses
+ * of its own containers, but does for their names and services.
+ */
 async function enteredNetwork(
   context: Context,
   { index, target, client }: Question,
@@ -240,7 +249,10 @@ function isHostProgram(client: Container): boolean {
   return usesHostNetwork(client) && client.state === 'running';
 }
 
-/** For a sender without an address, which may have exited because of the very fault. Throws TsflannelError. */
+/**
+ * Adds to a report that the sender has no address: it may have exited because of that very fault. Throws TsflannelError
+ * if the report has no cause.
+ */
 function withoutSender(index: ContainerIndex, client: Container, report: WhyReport): WhyReport {
   const ofSender = withoutClusterAddress(index, client);
   const state = ofSender?.text ?? `${client.name} has no address.`;

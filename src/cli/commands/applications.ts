@@ -35,7 +35,10 @@ const SUGGEST = switchOption('suggest', 'print the labels and --allow-to that wo
 const ALL = { ...switchOption('all', 'has no effect: stopped containers are always listed'), short: 'a' };
 const POLL_MS = 1_000;
 const PAUSE_MS_MIN = 300;
-/** Hosts see some refusals only while they are being queried, so a single listing queries twice, this far apart. */
+/**
+ * The pause between the two queries of a single listing. Hosts see some refused connections only while they are being
+ * queried.
+ */
 const LISTEN_MS = 1_000;
 const WATCH_HINT =
   'If a refused connection is missing from this list, run the command with --watch, and then try to connect again.';
@@ -145,7 +148,7 @@ async function listConnections(context: Context, name: string | undefined): Prom
   return { document, text, steady, isFound };
 }
 
-/** The text is YAML, so its notes are comments. */
+/** The listing of `connections --suggest`. The text is YAML, so its notes are comments. */
 async function listSuggestions(context: Context, name: string | undefined): Promise<Listing> {
   const all = await context.ask('applications', { withConnections: true });
   const { hosts, truncated, restricted } = all;

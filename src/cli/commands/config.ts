@@ -112,7 +112,7 @@ async function assign(context: Context, assignments: readonly Assignment[]): Pro
 const STAYS_ENCRYPTED =
   'The network stays encrypted with WireGuard. To turn that off, run "tsflannel config set Encryption=none".';
 
-/** In flannel, another backend would end the encryption. */
+/** Whether the user changes the backend and the network stays encrypted. In flannel, that change would end the encryption. */
 function staysEncrypted(assignments: readonly Assignment[], { Encryption }: NetworkConfig): boolean {
   const given = new Map(assignments.map(({ path, value }) => [path.join('.'), String(value).toLowerCase()]));
   return (

@@ -6,7 +6,10 @@ import { unmatchedEntries } from '../../services/catalog/unmatched-entries.ts';
 import type { Context } from '../context.ts';
 import { YES } from '../options.ts';
 
-/** Does nothing without a terminal. Throws TsflannelError (exit 9) unless the user agrees. */
+/**
+ * Asks for confirmation if an entry of `--allow-from` matches no container. Does nothing without a terminal. Throws
+ * TsflannelError (exit 9) unless the user agrees.
+ */
 export async function confirmEntries(
   context: Context,
   reference: string,

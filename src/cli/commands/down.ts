@@ -93,7 +93,10 @@ export const leave: CommandSpec = {
   },
 };
 
-/** If the agent refuses because of containers, its error gets all the `effects` that --yes would accept. */
+/**
+ * Has the agent leave the cluster. If it refuses because of containers, adds to its error all the `effects` that --yes
+ * would accept.
+ */
 async function requestLeave(context: Context, effects: readonly string[]): Promise<Left> {
   try {
     return await context.ask('leave', { yes: context.flags.isOn(YES) });

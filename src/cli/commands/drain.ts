@@ -11,7 +11,10 @@ import { DEFAULT_WAIT_MS } from '../options.ts';
 import { wrap } from '../text/format.ts';
 
 const NAMED_MAX = 20;
-/** DNS caches round up to whole seconds. This also covers Traefik, which applies changes every two. */
+/**
+ * How long to wait for DNS caches, which round up to whole seconds. This also covers Traefik, which applies changes
+ * every two.
+ */
 const CACHE_MS = (DNS_TTL_SECONDS + 1) * 1_000;
 
 export const drain: CommandSpec = {
@@ -67,7 +70,7 @@ function resumeSentences({ node, notRunning = [], incomplete }: DrainChange): re
   return [`Running at the drain, but not now: ${notRunning.join(', ')}`, ...(incomplete ? [] : [advice])];
 }
 
-/** What goes down is never cut short. */
+/** The sentences that say what a drain affects. The lists of what goes down with the host are never shortened. */
 function effectSentences({
   withdrawn,
   remaining,
@@ -97,7 +100,10 @@ function effectSentences({
   return sentences;
 }
 
-/** `pg-db-1 (pg2, primary on shop)`. A container that loses only its own name needs no details. */
+/**
+ * Describes what is lost with a container, as in `pg-db-1 (pg2, primary on shop)`. One that loses only its own name
+ * gets no details.
+ */
 function missingText({ container, names, routes }: MissingPart, isPartlyReplaced: boolean): string {
   const needsNames = isPartlyReplaced || names.some(({ name }) => name !== container.toLowerCase());
   const shown = needsNames ? names : [];

@@ -111,7 +111,10 @@ async function findReachable(context: Context, node: string): Promise<PeerStatus
   return found.ok ? found.member.peer : undefined;
 }
 
-/** An older agent cannot tell. Any other error is left to the removal, which would meet it too. */
+/**
+ * The forwarded ports for which a host is the last entry or target host. None after an error: an older agent cannot
+ * tell, and the removal would meet any other error too.
+ */
 async function lastRolesOf(context: Context, node: string): Promise<readonly LastRole[]> {
   return await context.ask('memberPorts', { node }).catch((error: unknown) => {
     if (error instanceof TsflannelError) return [];

@@ -102,7 +102,7 @@ function listOf(
   };
 }
 
-/** An empty text is invalid: it is more likely an unset variable than the wish to cut off the proxy. */
+/** Parses a list of entries. An empty text is invalid: it is more likely an unset variable than the wish to cut off the proxy. */
 function parseList(
   text: string,
   parseEntry: (entry: string) => string | undefined,
@@ -112,7 +112,7 @@ function parseList(
   return entries.length > 0 && entries.every((entry) => entry !== undefined) ? entries : undefined;
 }
 
-/** Throws TsflannelError (exit 2) for an invalid value. */
+/** The restrictions that the user has given as options. Throws TsflannelError (exit 2) for an invalid value. */
 export function givenRestrictions(flags: Flags): Restrictions {
   const policy = flags.get(POLICY);
   const allowFrom = givenList(flags, ALLOW_FROM);
@@ -128,7 +128,10 @@ export function givenRestrictions(flags: Flags): Restrictions {
   };
 }
 
-/** In `wiki=A,B` the project looks as if it applied to B too. Undefined if no value of `--allow-to` has that form. */
+/**
+ * The remark for an `--allow-to` such as `wiki=A,B`, in which the project looks as if it applied to B too; undefined if
+ * no value has that form.
+ */
 export function unscopedRemark(flags: Flags): string | undefined {
   const isScoped = (entry: string): boolean => entry.includes('=');
   for (const entries of flags.all(ALLOW_TO) ?? []) {
@@ -169,7 +172,7 @@ export function egressText({
   return allowTo.length === 0 ? scope : `${scope}, allow to ${allowTo.join(', ')}`;
 }
 
-/** None for a network without a policy or without containers. */
+/** The table of who may reach each server; none for a network without a policy or without containers. */
 export function permissionTables({ permissions = [] }: NetworkDetails): readonly string[] {
   const rows = permissions.map(({ server, containers, accepts }) => [
     server,
@@ -179,7 +182,7 @@ export function permissionTables({ permissions = [] }: NetworkDetails): readonly
   return rows.length === 0 ? [] : [table(['SERVER', 'CONTAINERS', 'ACCEPTS'], rows)];
 }
 
-/** Which containers of all hosts get past the restrictions, and which names lead astray. */
+/** The sections on containers that get past the restrictions, on any host, and on names that lead to the wrong container. */
 export function findingSections(details: NetworkDetails): readonly string[] {
   return [...bypassSections(details), ...projectSections(details), ...clashSections(details)];
 }
@@ -208,7 +211,7 @@ function bypassSections(details: NetworkDetails): readonly string[] {
   return sections;
 }
 
-/** One for each name that a server takes from others. */
+/** A paragraph for each name that leads clients to the wrong server. */
 function clashSections({ name: network, hosts }: NetworkDetails): readonly string[] {
   return hosts.flatMap(({ node, nameClashes = [] }) => {
     const groups = groupBy(nameClashes, ({ name, server }) => `${name} ${server.container}`);

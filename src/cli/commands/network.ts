@@ -103,7 +103,7 @@ const create: CommandSpec = {
   },
 };
 
-/** An agent up to 0.4.0 ignores `ifNeeded`: it creates the network, or fails. */
+/** Has the agent create the network. An agent up to 0.4.0 ignores `ifNeeded`: it creates the network, or fails. */
 async function requestCreation(
   context: Context,
   params: Params<'networkCreate'>,
@@ -134,7 +134,7 @@ function optionsOf({ flags, output }: Context): NetworkOptions {
   };
 }
 
-/** An agent that still runs an older version ignores an option. */
+/** Throws TsflannelError if the network lacks a requested option, because an agent of an older version has ignored it. */
 function checkOptions(wanted: NetworkOptions, { name, ...got }: NetworkDetails): void {
   if (Object.entries(wanted).every(([key, value]) => value.length === 0 || key in got)) return;
   const text = `Network ${name} lacks an option, because the running agent is older than this program.`;
@@ -177,7 +177,7 @@ const update: CommandSpec = {
     const text = `${outcome}. Host access: ${hostAccessText(updated)}.${labels}${limits}`;
     const findings = isRestricting ? findingSections(updated) : [];
     context.output.report({ document: updated, text: [text, ...findings].join('\n\n') });
-    // These options need no Docker.
+    // These options need no Docker, so a host without it is not reported.
     const hosts = updated.hosts.filter(
       ({ state, rulesRefused }) => rulesRefused || state === 'unreachable' || state === 'pending',
     );
@@ -301,7 +301,7 @@ function hostRemarks(
   return [...byReason].map(([reason, names]) => `${subject} on ${shortList(names)}: ${reason}`);
 }
 
-/** The JSON document has the same facts. */
+/** Prints remarks, except with --json, whose document has the same facts. */
 function remark({ output }: Context, texts: readonly string[]): void {
   if (!output.json) for (const text of texts) output.remark(wrap(text));
 }

@@ -38,7 +38,7 @@ function hostsOption(name: string, help: string): HostsOption {
   };
 }
 
-/** Throws TsflannelError. */
+/** The distinct hosts of `--on` or `--to`. Throws TsflannelError if there are none, or too many. */
 function hostsOf({ flags }: Context, option: HostsOption): readonly string[] {
   const hosts = [...new Set(flags.all(option)?.flat())];
   if (hosts.length === 0)
@@ -48,13 +48,16 @@ function hostsOf({ flags }: Context, option: HostsOption): readonly string[] {
   return hosts;
 }
 
-/** One port or range in each item, which agents of all versions take. Throws TsflannelError. */
+/**
+ * Splits the arguments into single ports or ranges, which agents of all versions take. Throws TsflannelError for an
+ * invalid one.
+ */
 function portsOf(lists: readonly string[]): readonly string[] {
   parseMappings(lists);
   return lists.flatMap(listItems);
 }
 
-/** In `53,5353/udp` the protocol looks as if it applied to both ports, as it does in ufw. */
+/** Remarks on a list such as `53,5353/udp`, in which the protocol looks as if it applied to both ports, as it does in ufw. */
 function remarkOnProtocol({ output }: Context, lists: readonly string[]): void {
   for (const list of lists) {
     const items = listItems(list).map((item) => item.toLowerCase());
@@ -64,7 +67,7 @@ function remarkOnProtocol({ output }: Context, lists: readonly string[]): void {
   }
 }
 
-/** `ALL` may be the name of a host, so it never means all hosts. */
+/** Adds a hint to the error for `--on ALL`. That may be the name of a host, so only `all` means all hosts. */
 async function withHintAtAll(error: unknown, on: readonly string[], context: Context): Promise<unknown> {
   if (!(error instanceof TsflannelError) || error.refusal.code !== 'no-such-member') return error;
   const word = on.find((host) => host !== 'all' && host.toLowerCase() === 'all');

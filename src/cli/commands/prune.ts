@@ -12,7 +12,7 @@ const DOWN_FOR = durationOption(
   '3660d',
   'how long no voter has been connected to a host (required)',
 );
-/** What each host adds to the default timeout. */
+/** The time that each host to remove adds to the default timeout. */
 const REMOVAL_MS = 250;
 
 export const prune: CommandSpec = {

@@ -36,7 +36,7 @@ const NEW_EPOCH =
   'A new epoch of the cluster begins on this host alone. The other hosts keep their leases and have to join again, and every token becomes invalid.';
 const START_AGENT =
   'Start the agent on this host with "systemctl enable --now tsflannel" ("tsflannel agent --detach" without systemd).';
-/** More than `status` shows, because this is the last list before the changes are discarded. */
+/** How many losses are listed: more than in `status`, because this is the last list before the changes are discarded. */
 const LOSS_LIMITS: LossLimits = { reports: 8, items: 256 };
 
 export const recover: CommandSpec = {
@@ -89,7 +89,10 @@ async function recoverStopped(context: Context): Promise<Report> {
   return await beginEpoch(context, survey, START_AGENT);
 }
 
-/** Local containers use the agent's DNS. So it runs while the user decides, and starts again also after a failure. */
+/**
+ * Stops the agent, recovers, and restarts it. Local containers use the agent's DNS, so it runs while the user decides,
+ * and also restarts after a failure.
+ */
 async function recoverInPlaceOfAgent(context: Context, advice: Problem): Promise<Report> {
   const { restartAgent } = await import('../setup/returning-host.ts');
   const caution = traitsOf(advice).recoverOn?.isLearner ? ` ${LEARNER_TAKES_OVER}` : '';
@@ -102,7 +105,7 @@ async function recoverInPlaceOfAgent(context: Context, advice: Problem): Promise
     showLosses(context, survey, question);
     return await beginEpoch(context, survey, null);
   } finally {
-    // The token must be shown even so.
+    // The token must be shown even if the agent does not start.
     await restartAgent(context).catch((cause: unknown) =>
       context.output.remark(`Cannot start the agent again: ${messageOf(cause)}`),
     );

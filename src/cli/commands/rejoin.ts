@@ -32,7 +32,7 @@ export const rejoin: CommandSpec = {
     const options = { ...directories, flags: {}, contacts, timeoutMs, waitsForVoters, log };
     await stopAgent(context, { disable: false });
     const rejoined = await recovery.rejoin(options).catch(async (error: unknown) => {
-      // Local containers use the agent's DNS.
+      // The agent is restarted after a failure too, because local containers use its DNS.
       if (agent !== 'stopped')
         await restartAgent(context).catch((cause: unknown) =>
           output.remark(`Cannot start the agent again: ${messageOf(cause)}`),

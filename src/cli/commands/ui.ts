@@ -81,7 +81,7 @@ function queries(context: Context): UiQueries {
         ? (await examineHost(context)).results
         : await context.ask('hostChecks', { node }, context.timeoutMs(OTHER_HOST_MS)),
   };
-  // The page shows the errors of these two.
+  // The page shows the errors of these two queries, so a missing agent is explained.
   return {
     ...others,
     view: () => explained(context, view()),

@@ -21,7 +21,10 @@ interface Findings {
   readonly unchecked: readonly string[];
 }
 
-/** A stopped Docker is not checked, because a connection would make systemd start it. */
+/**
+ * The warnings about containers that use docker0's former address. A stopped Docker is not checked, because a
+ * connection would make systemd start it.
+ */
 export async function formerAddressWarnings(
   environment: Environment,
   { bip, bip6 }: DockerOptions,

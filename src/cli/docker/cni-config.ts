@@ -52,7 +52,10 @@ export async function printCniConfig(context: Context, options: CniOptions): Pro
   warnOfOtherNames(context, subnets, NETWORK_NAME, 'Add --apply, which keeps the existing name.');
 }
 
-/** Without `directory`, the folder is that of the last call, that of a printed copy, or the usual folder. */
+/**
+ * Has the agent keep the CNI configuration. Without `directory`, the folder is that of the last call, that of a printed
+ * copy, or the usual one.
+ */
 export async function applyCniConfig(
   context: Context,
   options: CniOptions,
@@ -112,7 +115,10 @@ function defaultDirectory(root: string): string {
   return copy === undefined ? CNI_DIRECTORY : dirname(copy.path);
 }
 
-/** Also saves the printed copy that the agent replaces, under a name that runtimes ignore. */
+/**
+ * Warns of settings that the agent's configuration drops, and saves the printed copy that it replaces under a name that
+ * runtimes ignore.
+ */
 async function warnOfDroppedSettings(
   { root, output }: Context,
   record: ChosenRecord,

@@ -60,7 +60,7 @@ export interface Applied {
 }
 
 export interface RunningEngine extends EngineInfo {
-  /** They list stopped containers too. */
+  /** The engine's networks, which list stopped containers too. */
   readonly networks: readonly EngineNetwork[];
 }
 
@@ -79,7 +79,10 @@ function overlapsSubnet(range: Cidr, options: DockerOptions): boolean {
   return subnetsOfOptions(options).some((subnet) => cidrsOverlap(subnet, range));
 }
 
-/** `timeoutMs` can only extend the time for Docker, because a short `--timeout` is meant for the agent. */
+/**
+ * Creates the network `tsflannel` in this host's subnet. `timeoutMs` can only extend the time for Docker, because a
+ * short `--timeout` is meant for the agent.
+ */
 export async function applyNetwork(
   options: DockerOptions,
   unit: DockerUnit,
@@ -97,7 +100,7 @@ export async function applyNetwork(
     const plan = planNetwork(networks, client.apiMinor, networkSettings(options), runtime, usedRanges);
     if (plan.kind === 'create') await requireNoWaitingBip(unit, options, socket === DEFAULT_SOCKET);
     const applied = await applyPlan(plan, client, options, runtime, usedRanges);
-    // Only now does it show for an engine that had no bridge, or whose docker0 has a namesake on the host.
+    // An unreachable engine shows only now if it had no bridge before, or if the host has a docker0 of its own.
     if (plan.kind === 'create')
       await requireReachable(client, runtime).catch(async (error: unknown) => {
         if (error instanceof TsflannelError) await client.delete(`/networks/${NETWORK_NAME}`);

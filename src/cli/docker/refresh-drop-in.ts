@@ -18,8 +18,9 @@ export interface Refreshed {
 }
 
 /**
- * Never restarts Docker. Throws TsflannelError if the file cannot be written, or systemd does not reload. Only an
- * installation gives `program`, because the step that names it must not change while Docker starts.
+ * Rewrites the drop-in if it is outdated; never restarts Docker. Throws TsflannelError if the file cannot be written,
+ * or systemd does not reload. Only an installation gives `program`, because the step that names it must not change
+ * while Docker starts.
  */
 export async function refreshDropIn(
   unit: DockerUnit,
@@ -45,7 +46,10 @@ function effectOfRewrite({ text, change }: InstalledDropIn): string {
   return `${gain}Docker needs no restart.`;
 }
 
-/** A change that an earlier release has hidden may be long forgotten, so only the user may let it take effect. */
+/**
+ * Whether the drop-in may be rewritten without the user. A change that an earlier release has hidden may be long
+ * forgotten, so only the user may let it take effect.
+ */
 async function mayRewrite(unit: DockerUnit, installed: InstalledDropIn): Promise<boolean> {
   const { text, isEdited, change, losesOptionsFile } = installed;
   if (isEdited || losesOptionsFile) return false;
@@ -57,8 +61,9 @@ async function mayRewrite(unit: DockerUnit, installed: InstalledDropIn): Promise
 }
 
 /**
- * Changes both the file and what systemd has loaded, or neither. With only the file changed, neither the next start nor
- * `status` would see that systemd still has the old command. So this also outlasts the SIGTERM of the drop-in's time limit.
+ * Replaces the drop-in and reloads systemd. Changes both the file and what systemd has loaded, or neither. With only the
+ * file changed, neither the next start nor `status` would see that systemd still has the old command. So this also outlasts
+ * the SIGTERM of the drop-in's time limit.
  */
 async function replace(
   unit: DockerUnit,

@@ -89,8 +89,9 @@ function keptForPods(subnets: readonly string[], record: string): UserError {
 }
 
 /**
- * The runtime's own networks do not count: `applyNetwork` compares the subnet with them. A bridge that is down
- * only gets a warning, unless a runtime would bring it up again.
+ * The bridge that keeps the network `tsflannel` from getting the subnet, if any. The runtime's own networks do not
+ * count: `applyNetwork` compares the subnet with them. A bridge that is down only gets a warning, unless a runtime
+ * would bring it up again.
  */
 async function rivalOfNetwork(
   context: Context,
@@ -116,7 +117,10 @@ async function rivalOfNetwork(
   return undefined;
 }
 
-/** A stopped Docker may have no bridge yet, and Podman creates it for the first container. Their files tell then. */
+/**
+ * The bridge that keeps pods from getting the subnet, if any. Files count too, because a stopped Docker may have no
+ * bridge yet, and Podman creates it for the first container.
+ */
 async function rivalOfCni(
   context: Context,
   present: readonly string[],
@@ -148,7 +152,10 @@ function describe(context: Context, bridge: string): { readonly name: string; re
   };
 }
 
-/** Uses netlink, because `os.networkInterfaces` omits a bridge without containers. A failure must not keep Docker from starting. */
+/**
+ * Reads the host's interfaces through netlink, because `os.networkInterfaces` omits a bridge without containers. A failure is only
+ * reported, so that Docker still starts.
+ */
 export async function readInterfaces({ deps, output }: Context): Promise<Interfaces> {
   try {
     if (deps.interfaces !== undefined) return await deps.interfaces();

@@ -12,7 +12,7 @@ import type { Context } from '../context.ts';
 import type { Disconnected } from './disconnected-containers.ts';
 import { readLastSubnetEnv } from './subnet-env.ts';
 
-/** The agent waits three seconds for the containers of a host that is off. */
+/** The timeout for the agent, which itself waits three seconds for the containers of a host that is off. */
 const AGENT_MS = 4_000;
 
 export async function readTeardownEffects(

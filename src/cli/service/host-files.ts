@@ -15,13 +15,16 @@ import { writeFileAtomic } from '../../lib/files/atomic-file.ts';
 const FIREWALLD_SERVICE = '/usr/lib/firewalld/services/tsflannel.xml';
 /** The directories that hold nothing but tsflannel's files, innermost first. */
 const OWN_DIRECTORIES = ['/usr/share/tsflannel/firewalld', '/usr/share/tsflannel'];
-/** Installed up to 0.3.0. It also made systemd-networkd keep routes that the administrator had changed. */
+/**
+ * A drop-in that releases up to 0.3.0 installed. It is removed, because it also made systemd-networkd keep routes that
+ * the administrator had changed.
+ */
 const NETWORKD_DROP_IN = '/usr/lib/systemd/networkd.conf.d/tsflannel.conf';
 const NETWORKD_DROP_IN_SHA256 = '0606e2f6d6ba0c6d027d0b03d625b34e4607e598dde6dbcd06788426e4b3b025';
 /** Part of the file format: the start of a copy's last line, after the comment sign. */
 const COPY_NOTE = 'tsflannel updates this file unless it is edited. SHA-256 of the lines above:';
 
-/** Returns a note for each file that cannot be written. The agent runs without them. */
+/** Installs the files, and returns a note for each that cannot be written. The agent runs without them. */
 export async function installHostFiles(shipped: string): Promise<readonly string[]> {
   const notes: string[] = [...(await removeNetworkdDropIn())];
   for (const [path, text] of await hostFiles(shipped)) {
@@ -36,7 +39,7 @@ export async function installHostFiles(shipped: string): Promise<readonly string
   return notes;
 }
 
-/** Falls back to the copy in /etc, and throws if that fails too. */
+/** Writes a file in /usr, or else its copy in /etc. Throws if that fails too. */
 async function installInUsr(path: string, text: string): Promise<void> {
   const copyPath = pathInEtc(path);
   const isInUsr = (await readIfPresent(path)) === text || (await tryWrite(path, text));
@@ -44,11 +47,11 @@ async function installInUsr(path: string, text: string): Promise<void> {
   if (found !== undefined && !isUneditedCopy(copyPath, found)) return;
   const copy = withChecksum(copyPath, text);
   if (!isInUsr && found !== copy) await write(copyPath, copy);
-  // It would hide later versions of the file in /usr.
+  // The copy would hide later versions of the file in /usr.
   if (isInUsr && found !== undefined) await rm(copyPath);
 }
 
-/** Returns a note for each file that stays. */
+/** Removes the installed files, and returns a note for each that stays. */
 export async function removeHostFiles(shipped: string): Promise<readonly string[]> {
   const notes: string[] = [...(await removeNetworkdDropIn())];
   for (const [path, text] of await hostFiles(shipped))
@@ -107,7 +110,7 @@ function sha256(text: string): string {
   return createHash('sha256').update(text).digest('hex');
 }
 
-/** Returns a note if the file was there. */
+/** Removes the obsolete drop-in of systemd-networkd unless it was edited. Returns a note if the file was there. */
 async function removeNetworkdDropIn(): Promise<readonly string[]> {
   const found = await readIfPresent(NETWORKD_DROP_IN);
   if (found === undefined) return [];

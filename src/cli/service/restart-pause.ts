@@ -19,7 +19,7 @@ export function hasRestartPause(): boolean {
   return existsSync(FILE);
 }
 
-/** Takes effect with the next reload of systemd. */
+/** Writes or removes the drop-in, which takes effect with the next reload of systemd. */
 export async function writeRestartPause(isPaused: boolean): Promise<void> {
   if (isPaused) await writeFileAtomic(FILE, TEXT, { mode: 0o644, parentMode: 0o755 });
   else await rm(FILE, { force: true });

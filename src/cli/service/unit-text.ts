@@ -1,7 +1,7 @@
 /** The text of the unit that `service install` writes, and whether an existing unit may be replaced. Pure. */
 import { createHash } from 'node:crypto';
 
-/** Part of the file format: the scripts of the Debian package look for the first words. */
+/** The unit's heading. It is part of the file format: the scripts of the Debian package look for the first words. */
 const HEAD = `# Written by "tsflannel service install". Do not edit: use "systemctl edit tsflannel" or /etc/default/tsflannel.
 # SHA-256 of the lines below the next one:
 `;

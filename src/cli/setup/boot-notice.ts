@@ -17,7 +17,10 @@ const BYPASSED =
 /** What the service's data directory is to this agent: the same directory, free for a mount, or in other use. */
 export type ServiceDirectory = 'same' | 'free' | 'taken';
 
-/** `started` is false for an agent that was already running, which a unit of the user's may have started. */
+/**
+ * The notice that nothing starts the agent at boot; null if none is needed. `started` is false for an agent that was
+ * already running, which a unit of the user's may have started.
+ */
 export async function bootNotice(
   { services, directories }: Context,
   started: boolean,
@@ -41,7 +44,10 @@ async function readServiceDirectory(dataDir: string): Promise<ServiceDirectory> 
   return wouldHideData ? 'taken' : 'free';
 }
 
-/** A bind mount leaves the data where it is, and lets all commands and upgrades find it without an option. Pure. */
+/**
+ * The advice for an agent with other directories than the service's. It suggests a bind mount, which leaves the data
+ * where it is, and lets all commands and upgrades find it without an option. Pure.
+ */
 export function bypassText(
   { dataDir, runDir }: Directories,
   directory: ServiceDirectory,

@@ -3,7 +3,7 @@ import type { Ready } from '../../agent/control/local-api.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import { ENCRYPT } from '../../api/problems/peer-fault.ts';
 
-/** Undefined if there is nothing to say. */
+/** The warnings that end the report; undefined if there are none. */
 export function closingWarning(ready: Ready): string | undefined {
   const exposure = ready.isExposed ? `${problem('unencrypted-traffic', {}).text}\n${ENCRYPT}` : null;
   const { failures = [], firewallSteps = [] } = ready;

@@ -47,7 +47,7 @@ export async function readCredentials(context: Context, source: string): Promise
 
 async function readText({ terminal }: Context, source: string): Promise<string> {
   if (source === '-') return await readInput(terminal.stdin, CREDENTIALS_BYTES_MAX);
-  // Also within other text, such as quotes: an error about a path would print it.
+  // A secret is also recognised within other text, such as quotes, because an error about a path would print it.
   const isSecret = /tsfc?1\.[\w.\s-]{20}/.test(source);
   if (!isSecret) return await readInputFile(source.replace(/^@/, ''), CREDENTIALS_BYTES_MAX);
   if (source === terminal.environment[CREDENTIALS_VARIABLE]) return source;

@@ -28,7 +28,7 @@ import { isAlreadySetUp, requestOf, type SetupArguments } from './if-needed.ts';
 import { pastable } from './join-line.ts';
 import { addressWarnings, requireMembership } from './member-check.ts';
 
-/** Unlike `agent --detach`, this leaves the agent to the service. */
+/** `--detach` for `init` and `join`. Unlike that of `agent`, it hands the agent over to the service. */
 export const DETACH_AS_SERVICE = {
   ...DETACH,
   help: 'run the agent in the background and return when it is ready; enables and starts the service, if it is installed',
@@ -59,7 +59,7 @@ interface Setup<R extends Ready> extends SetupPlan<R> {
 
 /** The pause between two attempts to replace an ephemeral host. */
 const REPLACEMENT_RETRY_MS = 3_000;
-/** The same pause on a host whose agent has to stop for each attempt. */
+/** The pause between such attempts on a host whose agent has to stop for each. */
 const RETURN_RETRY_MS = 30_000;
 
 export async function setUpHost<R extends Ready>(ofUser: Context, plan: SetupPlan<R>): Promise<ExitCode> {
@@ -119,7 +119,7 @@ async function returnIfExcluded<R extends Ready>(
   const exclusion = await exclusionOf(membership, given.contacts ?? []);
   if (exclusion === null) return null;
   if (exclusion === 'recovered' && isRepeated) {
-    // Local containers need the agent all the same. One in the foreground reports the recovery itself.
+    // Local containers need the agent even so. An agent in the foreground reports the recovery itself.
     const isBackground = context.flags.isOn(DETACH) || context.flags.isOn(DOCKER);
     if (isDetached(context) || !(isBackground || (await hasAgent(context)))) return null;
     await restartAgent(context);
@@ -287,7 +287,10 @@ async function nextStep(context: Context): Promise<string> {
   return nextStepText(runtime, isStartedBySystemd(environment));
 }
 
-/** Reads the options that the agent has stored, which include those of the service and of `--import-flannel`. */
+/**
+ * Whether the agent takes over from flannel, by its stored options, which include those of the service and of
+ * `--import-flannel`.
+ */
 async function adoptsFlannel(dataDir: string): Promise<boolean> {
   const stored = await readAgentOptions(join(dataDir, AGENT_OPTIONS_FILE));
   const result = resolveAgentOptions({ flags: {}, stored, hostName: hostname() });

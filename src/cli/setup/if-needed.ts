@@ -91,7 +91,10 @@ function requireFounder(membership: Membership, first: SetupRequest | null, hasC
   );
 }
 
-/** The token alone is not enough: credentials that were used twice make one token valid in two clusters. */
+/**
+ * Throws TsflannelError (exit 7) if the contacts are in another cluster. The token alone does not tell: credentials
+ * that were used twice make one token valid in two clusters.
+ */
 async function requireSameCluster({ clusterId }: Membership, contacts: readonly Contact[]): Promise<void> {
   const { clustersAt } = await import('./contacts.ts');
   const ids = (await clustersAt(contacts)).map((cluster) => cluster.clusterId);
@@ -103,7 +106,10 @@ async function requireSameCluster({ clusterId }: Membership, contacts: readonly 
   );
 }
 
-/** A network matches if `init` was first given it, even if it was narrowed or changed since, or if it is in force. */
+/**
+ * How the given network differs from the one in force. There is no difference if `init` was first given this network,
+ * even if it was narrowed or changed since.
+ */
 async function networkDifferences(
   dataDir: string,
   given: SetupArguments,
@@ -124,7 +130,7 @@ function argumentDifferences(request: SetupRequest, first: SetupRequest | null):
     .map((key) => `${key} was ${first[key] || 'not set'}, requested ${request[key] || 'not set'}`);
 }
 
-/** The given agent options that would change one in effect. An option that is left out keeps its stored value. */
+/** The given agent options that differ from those in effect. An option that is left out keeps its stored value. */
 function optionDifferences(flags: RawAgentOptions, stored: RawAgentOptions): readonly string[] {
   const effective = (given: RawAgentOptions): unknown => {
     const result = resolveAgentOptions({ flags: given, stored, hostName: hostname() });

@@ -11,7 +11,7 @@ const WITHOUT_RUNTIME = `This host has neither Docker nor Podman. For Kubernetes
 
 If you install Docker later, see "tsflannel docker-opts --help".`;
 
-/** After a takeover, the runtime is in the host's subnet already. */
+/** The last paragraph after a takeover from flannel, when the runtime is in the host's subnet already. */
 export const AFTER_TAKEOVER = `Containers that flannel connected keep running with their addresses.
 Before the next boot, make sure that Docker no longer depends on flanneld or its files:
 see steps 3 and 6 of docs/guides/migrating.md.
@@ -21,7 +21,7 @@ If this host had no flannel, see "tsflannel docker-opts --help".`;
 /** How the runtime is in this host's subnet already. `docker0-until-restart`: nothing passes the options at its next start. */
 export type Connection = 'network' | 'docker0' | 'docker0-until-restart';
 
-/** For a host that was a member before, or has run flannel. */
+/** The last paragraph if the runtime has the subnet already, as on a host that was a member before, or has run flannel. */
 export function connectedText(runtime: Runtime, connection: Connection): string {
   if (connection === 'network')
     return `The ${runtime.name} network tsflannel already has this host's subnet.`;

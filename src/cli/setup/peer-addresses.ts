@@ -8,12 +8,15 @@ import { type Cidr, cidrContains, toCidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
 
 const LOOPBACK: readonly Cidr[] = ['127.0.0.0/8', '::1/128'].map(toCidr);
-/** Filtering name servers respond with the unspecified address, and mDNS adds link-local ones. */
+/**
+ * The addresses that no other host can have. Filtering name servers respond with the unspecified address, and mDNS adds
+ * link-local ones.
+ */
 const UNREACHABLE: readonly Cidr[] = [...LOOPBACK, ...['0.0.0.0/8', '::/128', 'fe80::/10'].map(toCidr)];
 
 /** An item of the list, and what it resolves to. */
 export interface ResolvedPeer {
-  /** Null for an item that is an address. */
+  /** The host name; null for an item that is an address. */
   readonly name: string | null;
   readonly ips: readonly Ip[];
 }
@@ -23,14 +26,20 @@ export interface ThisHost {
   readonly ips: readonly Ip[];
 }
 
-/** Debian maps a host's own name to 127.0.1.1, systemd to all of its addresses, and some images not at all. */
+/**
+ * Whether a name means this host. Debian maps a host's own name to 127.0.1.1, systemd to all of its addresses, and some
+ * images not at all.
+ */
 export function isThisHost({ name, ips }: ResolvedPeer, host: ThisHost): boolean {
   if (name === null) return false;
   if (ips.length === 0) return host.names.some((own) => own.toLowerCase() === name.toLowerCase());
   return ips.some((ip) => isIn(LOOPBACK, ip)) || ips.every((ip) => host.ips.includes(ip));
 }
 
-/** The hosts join in one family, so it is one that they all have, if there is any. */
+/**
+ * An address family that all peers have, because the hosts join in one family; `preferred` if they all have it, or
+ * share none.
+ */
 export function commonFamily(peers: readonly ResolvedPeer[], preferred: Family): Family {
   const isCommon = (family: Family): boolean => peers.every((peer) => addressesIn(peer, family).length > 0);
   return [preferred, ...FAMILIES].find(isCommon) ?? preferred;
@@ -40,7 +49,7 @@ export function addressesIn({ ips }: ResolvedPeer, family: Family): readonly Ip[
   return ips.filter((ip) => ipFamily(ip) === family && !isIn(UNREACHABLE, ip));
 }
 
-/** Throws TsflannelError (exit 2) for an unknown or ambiguous name. */
+/** The one address of a peer. Throws TsflannelError (exit 2) for an unknown or ambiguous name. */
 export function onlyAddress(peer: ResolvedPeer, preferred: Family): Ip {
   const { name } = peer;
   const ips = name === null ? peer.ips : addressesIn(peer, commonFamily([peer], preferred));

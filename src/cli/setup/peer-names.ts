@@ -29,7 +29,7 @@ import {
 
 type Peer = ResolvedPeer & Pick<Address, 'port'>;
 
-/** Prints the address of each name. Throws TsflannelError (exit 2) for an unknown or ambiguous one. */
+/** Resolves the peers, and prints the address of each name. Throws TsflannelError (exit 2) for an unknown or ambiguous name. */
 export async function resolvePeers(
   context: Context,
   contacts: readonly Contact[],

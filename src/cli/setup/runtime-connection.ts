@@ -13,7 +13,10 @@ import type { Connection } from './next-step.ts';
 
 const ENGINE_MS = 20_000;
 
-/** Null if the runtime is not in the subnet, or does not say. The host is set up, so that must not fail the command. */
+/**
+ * How the runtime is in this host's subnet; null if it is not, or does not say. The host is set up, so a failure must
+ * not fail the command.
+ */
 export async function readConnection(context: Context): Promise<Connection | null> {
   try {
     return (await untilAborted(findConnection(context), deadline(ENGINE_MS))) ?? null;

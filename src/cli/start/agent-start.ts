@@ -140,7 +140,7 @@ async function ignoredVariables({ terminal, allOptions }: Context): Promise<read
     });
 }
 
-/** Without `flags`, these are the options for setting this host up. */
+/** The options for starting an agent. Without `flags`, the agent options are those of `readSetupFlags`. */
 export async function startOptions(context: Context, flags?: RawAgentOptions): Promise<StartOptions> {
   return {
     ...context.directories,

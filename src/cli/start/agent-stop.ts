@@ -45,7 +45,7 @@ async function requestStop(context: Context, pid: number): Promise<void> {
   }
 }
 
-/** After `leave` the agent is ending by itself, and may be gone by now. */
+/** Sends SIGTERM, and ignores a process that is gone: after `leave` the agent ends by itself. */
 function terminate(pid: number): void {
   try {
     process.kill(pid, 'SIGTERM');

@@ -42,8 +42,8 @@ export async function runInForeground<R extends Ready>(
 }
 
 /**
- * A command waits for its readers without a limit, as does a start that is refused. An agent must not: it has
- * to run, stop and be restarted even while journald or another reader of its log hangs.
+ * Limits the wait for the readers of this process's output. Other commands, and a start that is refused, wait without a
+ * limit, but an agent has to run, stop and be restarted even while journald or another reader of its log hangs.
  */
 function limitWaitForReaders({ terminal }: Context): void {
   terminal.stdout.limitWait?.(READER_WAIT_MS_MAX);

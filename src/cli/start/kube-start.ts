@@ -64,7 +64,7 @@ export const KUBE_OPTIONS: readonly OptionHelp[] = [
   FLANNEL_RULES,
 ];
 
-/** Null without `--kube-subnet-mgr`. Throws TsflannelError (exit 2) for an invalid value. */
+/** The Kubernetes options; null without `--kube-subnet-mgr`. Throws TsflannelError (exit 2) for an invalid value. */
 export function readKubeSettings(flags: Flags): KubeSettings | null {
   if (!flags.isOn(KUBE_SUBNET_MGR)) return null;
   // Templates write an empty value for an option that is not set.

@@ -54,7 +54,10 @@ export async function withServiceDocker(context: Context): Promise<Context> {
   return new Context({ ...context, terminal: { ...terminal, environment } });
 }
 
-/** None unless the service will run this host's agent. Most files set nothing, which saves asking systemd. */
+/**
+ * The variables in the service's defaults file; none unless the service will run this host's agent. Most files set
+ * nothing, which saves asking systemd.
+ */
 async function serviceVariables({ services, directories }: Context): Promise<Environment> {
   const variables = parseEnvironmentFile(await services.readDefaults());
   return Object.keys(variables).length > 0 && (await isService(services, directories)) ? variables : {};

@@ -16,10 +16,10 @@ const INVITATION = /(?:\b[Rr]un|\bwith|:) $/;
 const SEQUEL = /^(?:$|;| [A-Z"]| (?:and|then|or|which|so) )/;
 /** A sentence that gives a command's purpose after it. */
 const PURPOSE_LAST = new RegExp(`\\bRun (${COMMAND}) to ([\\w ]+)\\.(?= |$)`, 'g');
-/** These discard data, and must be read with the conditions in their sentence. */
+/** Matches the commands that discard data, and so must be read with the conditions in their sentence. */
 const DESTRUCTIVE =
   /--force-new-cluster|--purge|tsflannel (?:snapshot restore|leave|(?:member|lease) (?:rm|prune))/;
-/** Advice quotes only the start of these. */
+/** Matches the commands of which advice quotes only the start. */
 const INCOMPLETE =
   /"(?:docker|podman) run |"(?:(?:docker|podman) stop|kubectl \w+|ip \w+ (?:add|delete)|tsflannel (?:member \w+mote|config set))"/;
 
@@ -48,12 +48,15 @@ export function adviceText(fix: string, indent = 0): string {
   return (rest === '' ? lines : [...lines, rest]).join(`\n${' '.repeat(indent)}`);
 }
 
-/** A clause that followed a command after a semicolon becomes a sentence of its own. */
+/** Turns a clause that followed a command after a semicolon into a sentence of its own. */
 function asSentence(text: string): string {
   return text.replace(/^; (.)/, (_, first: string) => first.toUpperCase());
 }
 
-/** An error keeps its two lines for logs and scripts. That of a missing agent stands in for the host's status. */
+/**
+ * The text of an error, in two lines for logs and scripts. Only that for a missing agent is laid out as advice, because
+ * it replaces the host's status.
+ */
 export function errorText({ code, text, fix }: UserError): string {
   return `tsflannel: ${text}\n${code === 'agent-not-running' ? adviceText(fix) : fix}`;
 }

@@ -16,7 +16,7 @@ import { shortList } from '../../lib/errors.ts';
 import { type Column, fittedTable } from './fitted-table.ts';
 import { count, duration, fromNow, type Paint, wrap } from './format.ts';
 
-/** A note names this many hosts, and counts the others. */
+/** The most hosts that a note names. It counts the others. */
 const NAMED_HOSTS_MAX = 5;
 const CAUSES_MAX = 10;
 
@@ -64,7 +64,7 @@ export function selectConnections(all: Applications, text: string): readonly Con
   return isKnown || selected.length > 0 ? selected : null;
 }
 
-/** Names and addresses are never cut, because users paste them into other commands. */
+/** The table of `ps`. Names and addresses are never cut, because users paste them into other commands. */
 export function containerTable(containers: readonly Container[], paint: Paint): string {
   const columns: readonly Column<Container>[] = [
     { title: 'NAME', lines: ({ name }) => [name] },

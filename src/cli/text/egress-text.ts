@@ -57,7 +57,7 @@ function egressTable(denials: readonly EgressDenial[]): string {
   );
 }
 
-/** As comments, because the labels beside them are YAML. */
+/** The suggested `--allow-to` for a network, written as comments, because the labels beside it are YAML. */
 export function exceptionText(
   { network, allowTo, added }: EgressSuggestion,
   denials: readonly EgressDenial[],
@@ -85,7 +85,7 @@ export function exceptionText(
   return lines.map((line) => `# ${line}`).join('\n');
 }
 
-/** The projects that the list lacks, and its entries that match nothing. */
+/** The sections on projects that `--egress-projects` lacks, and on its entries that match nothing. */
 export function projectSections(details: NetworkDetails): readonly string[] {
   const { name, egressProjects = [], hosts } = details;
   if (!limitsEgress(details)) return [];

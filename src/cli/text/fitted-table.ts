@@ -11,7 +11,10 @@ export interface Column<T> {
   readonly title: string;
   /** The lines of an item's cell. */
   readonly lines: (item: T) => readonly string[];
-  /** `cut`: long texts lose their middle. `extra`: it is also cut first, and left out if there is no room. */
+  /**
+   * How the column shrinks. `cut`: long texts lose their middle. `extra`: the column is cut first, and left out if
+   * there is no room.
+   */
   readonly shrinks?: 'cut' | 'extra';
   readonly paint?: (text: string, item: T) => string;
 }
@@ -46,7 +49,7 @@ export function fittedTable<T>(columns: readonly Column<T>[], items: readonly T[
   );
 }
 
-/** Keeps both ends, because generated names differ in their last characters. */
+/** Shortens a text in the middle. Both ends stay, because generated names differ in their last characters. */
 function cut(text: string, width: number): string {
   if (text.length <= width) return text;
   const tail = Math.floor((width - 1) / 2);

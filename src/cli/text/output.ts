@@ -144,7 +144,7 @@ export function unwritable(name: string, cause: unknown): TsflannelError {
   );
 }
 
-/** It is no fault if the reader of a pipe or socket, such as `head`, has read enough and closed it. */
+/** Whether a write has failed. It has not if the reader of a pipe or socket, such as `head`, has read enough and closed it. */
 function isWriteFault(error: NodeJS.ErrnoException | null = null): boolean {
   return error !== null && error.code !== 'EPIPE' && error.code !== 'ECONNRESET';
 }
@@ -174,7 +174,7 @@ function ensureNewline(text: string): string {
   return text === '' || text.endsWith('\n') ? text : `${text}\n`;
 }
 
-/** JSON.stringify escapes only the C0 controls. */
+/** A document as JSON, with all control characters escaped. JSON.stringify escapes only the C0 controls. */
 function jsonLines(document: unknown, indent = 0): string {
   return printableLines(`${JSON.stringify(document, null, indent)}\n`);
 }

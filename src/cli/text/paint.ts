@@ -7,10 +7,10 @@ import { printableLines } from '../../lib/text/printable.ts';
 /** Marks a text for a colour. */
 export type Paint = Readonly<Record<'good' | 'warn' | 'bad', (text: string) => string>>;
 
-/** The marks are noncharacters, which Unicode reserves for use inside a program. */
+/** The marks around coloured text. They are noncharacters, which Unicode reserves for use inside a program. */
 const [GOOD, WARN, BAD, END] = ['\ufdd0', '\ufdd1', '\ufdd2', '\ufdd3'] as const;
 const MARKED: RegExp = new RegExp(`([${GOOD}${WARN}${BAD}])([^${GOOD}-${END}]*)${END}`, 'g');
-/** Green, magenta and red are legible on dark and light backgrounds; yellow and grey are not. */
+/** The ANSI colour of each mark. Green, magenta and red are legible on dark and light backgrounds; yellow and grey are not. */
 const ANSI_COLOURS: Readonly<Record<string, number>> = { [GOOD]: 32, [WARN]: 35, [BAD]: 31 };
 
 export const PAINT: Paint = {

@@ -6,7 +6,7 @@ import { table, wrap } from './format.ts';
 
 const NAMED_MAX = 4;
 
-/** Entries with the same verdict share a row. The reasons follow the table. */
+/** The table of forwarded ports, followed by the reasons for their states. Entry hosts with the same verdict share a row. */
 export function portListText(ports: readonly PortDetails[]): string {
   const notes = ports.flatMap(({ port, entries }) =>
     entries.filter(({ reason }) => reason !== '').map(({ reason, fix }) => wrap(`${port}: ${reason} ${fix}`)),

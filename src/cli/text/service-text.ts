@@ -2,7 +2,7 @@
 import type { ServiceEntry } from '../../api/networks.ts';
 import { table } from './format.ts';
 
-/** One table; none without services. */
+/** The table of services as a list of one; an empty list without services. */
 export function serviceTables(services: readonly ServiceEntry[] = []): readonly string[] {
   const rows = services.map(({ name, network, address, replicas }) => {
     const lines = replicas.map((one) => `${one.name}@${one.node.name}${remarkOn(one)}`);

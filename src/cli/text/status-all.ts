@@ -97,7 +97,7 @@ function problemText(hosts: readonly Host[], paint: Paint): readonly string[] {
 /** The most host names that are listed for one problem. With more hosts, only their number is shown. */
 const NAMES_MAX = 5;
 
-/** The versions get a column while they differ, which shows the hosts that still need an upgrade. */
+/** The table of hosts. The versions get a column while they differ, which shows the hosts that still need an upgrade. */
 function hostTable(hosts: readonly Host[], paint: Paint): string {
   const isMixed = new Set(hosts.flatMap(({ status }) => status?.version ?? [])).size > 1;
   const ifMixed = (cell: string): readonly string[] => (isMixed ? [cell] : []);

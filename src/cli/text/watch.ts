@@ -11,8 +11,9 @@ export interface WatchedReport extends Report {
 }
 
 /**
- * A terminal always shows the newest report; elsewhere one is printed when more than its fluctuating values has changed. If no
- * agent responds, the error is printed in its place. `pauseMs` gives the pause after a read that took `readMs`.
+ * Reads and prints reports until SIGINT. A terminal always shows the newest report; elsewhere one is printed when more than
+ * its fluctuating values has changed. If no agent responds, the error is printed in its place. `pauseMs` gives the pause after
+ * a read that took `readMs`.
  */
 export async function watchReports(
   context: Context,

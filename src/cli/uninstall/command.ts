@@ -91,7 +91,7 @@ async function confirmedPlan(context: Context, uninstaller: Uninstaller): Promis
   return current.departure === plan.departure ? current : await confirmedPlan(context, uninstaller);
 }
 
-/** Changes nothing. Throws TsflannelError (exit 7) if there are obstacles. */
+/** Works out what `uninstall` will do, and changes nothing. Throws TsflannelError (exit 7) if there are obstacles. */
 async function makePlan(context: Context, uninstaller: Uninstaller): Promise<Plan> {
   const [departure, docker] = await Promise.all([
     findDeparture(context, uninstaller),
@@ -113,7 +113,7 @@ async function makePlan(context: Context, uninstaller: Uninstaller): Promise<Pla
   };
 }
 
-/** The agent must have stopped. */
+/** Removes the networks, the host's rules and data, the service and the program. The agent must have stopped. */
 async function removeAll(context: Context, plan: Plan, uninstaller: Uninstaller): Promise<TeardownResult> {
   const { directories, deps, services } = context;
   // The networks go first, because the firewall keeps the rules that protect their bridges.

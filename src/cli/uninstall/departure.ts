@@ -82,7 +82,10 @@ async function wasAlone({ deps, directories }: Context): Promise<boolean> {
   }
 }
 
-/** The usual case when a whole cluster is removed in the wrong order; null if there are other voters. */
+/**
+ * The obstacle of an only voter, which is usual when a whole cluster is removed in the wrong order; null if there are
+ * other voters.
+ */
 async function onlyVoterObstacle(context: Context): Promise<Obstacle | null> {
   const { data: members } = await context.ask('members', {});
   const learners = members.filter(({ role }) => role === 'learner').map(({ name }) => name);

@@ -9,11 +9,14 @@ import { placementsDirectory } from '../../services/data/placement-record.ts';
 import { DEFAULT_RUN_DIR } from '../options.ts';
 import type { Obstacle } from './plan.ts';
 
-/** The unit creates it for subnet.env, and flannel uses it too. */
+/** The directory that the unit creates for subnet.env. flannel uses it too. */
 export const SUBNET_DIRECTORY = '/run/flannel';
 const FOUND_FILE = 'found.json';
 
-/** A first `spread` that has failed leaves an empty directory, which is no placement. */
+/**
+ * An obstacle for each project that is spread across hosts. An empty directory does not count: a first `spread` that
+ * has failed leaves one.
+ */
 export async function placementObstacles(root: string): Promise<readonly Obstacle[]> {
   const obstacles: Obstacle[] = [];
   for (const project of await entriesOf(placementsDirectory(root))) {
@@ -27,7 +30,10 @@ export async function placementObstacles(root: string): Promise<readonly Obstacl
   return obstacles;
 }
 
-/** Returns a note for a run directory of the user's choice, which may hold other programs' files. */
+/**
+ * Removes these directories. Keeps a run directory of the user's choice if it has files, which may be other programs',
+ * and returns a note then.
+ */
 export async function removeDirectories(root: string, runDir: string): Promise<readonly string[]> {
   const placements = placementsDirectory(root);
   const projects = (await entriesOf(placements)).map((project) => join(placements, project));

@@ -23,14 +23,20 @@ const PROGRAM = /^(?:.*\/s?bin\/)?tsflannel$/;
 const TAKES_TEXT = /^(?:echo|printf|logger|ip6?tables(?:-\w+)?|nft|dockerd)$/;
 /** The settings by which Docker fails without the service, or stops together with it. */
 const DEPENDENCY = /^(?:Requires|Requisite|BindsTo|PartOf)\s*=(?:.*\s)?tsflannel\.service(?:\s|$)/;
-/** A check that is not negated. One with "|" counts, because its alternatives may fail as well. */
+/**
+ * Matches a condition or assertion on a path that is not negated. One with "|" counts, because its alternatives may
+ * fail as well.
+ */
 const PATH_CHECK = /^(?:Condition|Assert)(?:Path|File|Directory)\w+\s*=\s*\|?\s*([/%].*)$/;
 /** A shell's expansion that allows for a missing variable, such as `${FLANNEL_MTU:+--mtu=$FLANNEL_MTU}`. */
 const GUARDED = /\$+\{\w+:?[+-][^}]*\}/g;
-/** The lease's values. A variable with whole options just expands to nothing. */
+/** Matches the variables with the lease's values. A variable with whole options is harmless, because it expands to nothing. */
 const LEASE_VARIABLE = /(?<=\$\{?)FLANNEL_(?:IPV6_)?(?:SUBNET|NETWORK|MTU|IPMASQ)\b/g;
 
-/** `files` are those that stay, in the order in which systemd applies them. */
+/**
+ * An obstacle for each file of Docker's unit that needs something of `loss`. `files` are those that stay, in the order
+ * in which systemd applies them.
+ */
 export function dropInObstacles(files: readonly UnitFile[], loss: Loss): readonly Obstacle[] {
   const texts = files.map(({ text }) => text);
   return files.flatMap(({ path, text }) => {
@@ -85,7 +91,7 @@ function needOf(text: string, texts: readonly string[], loss: Loss): string | un
   return variable && `${variable} from subnet.env`;
 }
 
-/** systemd ignores the failure of a setting that begins with "-". */
+/** Whether a setting's failure fails the unit. systemd ignores that of a setting that begins with "-". */
 function isRequired(value: string): boolean {
   return !/^[@:+!]*-/.test(value);
 }
@@ -99,7 +105,7 @@ function checksInForce(texts: readonly string[]): readonly string[] {
   });
 }
 
-/** Any argument counts, as after `timeout 60` or `systemctl start`. */
+/** Whether a command runs tsflannel. Any argument counts, as after `timeout 60` or `systemctl start`. */
 function runsProgram(command: Command): boolean {
   const name = basename(command.find((word) => !['exec', 'then', 'else', 'do'].includes(word)) ?? '');
   return name === 'tsflannel' || (!TAKES_TEXT.test(name) && command.some((word) => PROGRAM.test(word)));
@@ -110,7 +116,7 @@ function plainPath(path: string): string {
   return environmentFilePath(expanded).replace(/\/+$/, '');
 }
 
-/** `path` may have wildcards. A class of characters counts as any character. */
+/** Whether a path names a file that will be missing. `path` may have wildcards; a class of characters counts as any character. */
 function isLostFile(path: string, { files, directories }: Loss): boolean {
   if (files.includes(path) || directories.some((directory) => path.startsWith(`${directory}/`))) return true;
   const literal = path.replace(/\[[^\]]+\]/g, '?').replace(/[^\w*?]/g, '\\$&');

@@ -127,7 +127,10 @@ async function readClusterRanges(dataDir: string): Promise<readonly Cidr[]> {
   );
 }
 
-/** For docker0, a network of the user's in the host's subnet, or a name that `spread` has reserved. */
+/**
+ * The note for a network that stays: docker0, a network of the user's in the host's subnet, or a name that `spread` has
+ * reserved.
+ */
 function keptText({ name, subnets }: EngineNetwork, runtime: Runtime, used: readonly Cidr[]): string {
   return name === DEFAULT_BRIDGE
     ? `docker0 keeps ${subnets.join(' and ')}, also after a reboot. To move it, ${moveDocker0Steps(used, runtime)}.`
@@ -143,7 +146,7 @@ function containersObstacle({ name, containers }: EngineNetwork, { cli }: Runtim
   };
 }
 
-/** Those that the runtime has not named, such as pods. */
+/** The obstacles for containers that the runtime has not listed, such as pods. */
 async function otherContainers(
   context: Context,
   named: readonly EngineNetwork[],
@@ -181,7 +184,10 @@ async function unitObstacles(context: Context, installation: Installation): Prom
   return dropInObstacles(staying, { files: lost, directories, keptVariables: kept.map(([name]) => name) });
 }
 
-/** The agent must have stopped, or it would recreate them. Returns what was removed, in words. */
+/**
+ * Removes tsflannel's networks, and returns what was removed, in words. The agent must have stopped, or it would
+ * recreate them.
+ */
 export async function removeNetworks(context: Context, plan: DockerPlan): Promise<readonly string[]> {
   const { name: runtime } = plan.runtime;
   if ((await engineCondition(context.terminal.environment)) === 'missing') return [];

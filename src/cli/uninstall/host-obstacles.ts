@@ -5,13 +5,16 @@ import { join } from 'node:path';
 import { shortList } from '../../lib/errors.ts';
 import type { Obstacle } from './plan.ts';
 
-/** The user's own unit, as docs/guides/unattended.md names it. */
+/** The timer that repeats `join`. It is the user's own unit, named as in docs/guides/unattended.md. */
 const JOIN_TIMER = 'tsflannel-join.timer';
 /** What deploy/install.sh creates beside its releases, and how it names those. */
 const INSTALLER_FILES = ['current', 'current.new', '.work'];
 const RELEASE_NAME = /^\d.*-[0-9a-f]{12}$/;
 
-/** `systemctl` resolves with that program's output, and rejects on a host without systemd. */
+/**
+ * The obstacle of an enabled or running join timer. `systemctl` resolves with that program's output, and rejects on a
+ * host without systemd.
+ */
 export async function joinTimerObstacles(
   systemctl: (args: readonly string[]) => Promise<string>,
 ): Promise<readonly Obstacle[]> {

@@ -64,7 +64,10 @@ function keptFile(path: string): string {
   );
 }
 
-/** From here on this process ignores interruptions, as the installer does: no program would be left to repeat the command. */
+/**
+ * Has the installer remove the program. From here on this process ignores interruptions, as the installer does: no program
+ * would be left to repeat the command.
+ */
 async function runInstaller(release: string, prefix: string): Promise<readonly string[]> {
   for (const signal of SIGNALS) process.on(signal, () => undefined);
   try {

@@ -20,7 +20,7 @@ export interface ProgramPlace {
 }
 
 const PACKAGE_DIRECTORY = '/usr/lib/tsflannel';
-/** As deploy/install.sh lays releases out. A prefix has only these characters. */
+/** Matches a release's directory, as deploy/install.sh lays it out. A prefix has only these characters. */
 const RELEASE_DIRECTORY = /^([\w./-]+)\/lib\/tsflannel\/\d[^/]*$/;
 const NPM_DIRECTORY = /^(.+)\/lib(?:64)?\/node_modules\/tsflannel$/;
 

@@ -12,10 +12,10 @@ const BEFORE_SCRIPT = /^(?:-[a-z]*c[a-z]*|eval)$/;
 const SUBSTITUTION = /(?<=\$\(|`)[^()`]+/g;
 /** The end of a list that succeeds whatever has failed before. */
 const FALLBACK = /\|\| (?:(?:\S*\/)?true|:|exit 0|(?:echo|logger) [^&|]*)$/;
-/** A shell ends at once if one of these fails. */
+/** The builtins whose failure ends a shell at once. */
 const FATAL_BUILTINS = ['exec', '.'];
 
-/** `line` is without systemd's prefixes, such as "+". */
+/** The commands whose failure may fail an Exec line. `line` is without systemd's prefixes, such as "+". */
 export function requiredCommands(line: string): readonly Command[] {
   const lists = split(line.match(TOKEN) ?? [], (token) => token === ';');
   return lists

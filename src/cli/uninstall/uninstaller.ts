@@ -14,7 +14,7 @@ export interface Uninstaller {
   readonly system: Pick<System, 'isKernelLocked' | 'openKernel'>;
   /** What would keep the next two methods from succeeding, or would undo their work. */
   findObstacles(): Promise<readonly Obstacle[]>;
-  /** The agent must have stopped. Leaves a package's unit to the package. */
+  /** Removes the service, but leaves a package's unit to the package. The agent must have stopped. */
   removeService(services: ServiceManager): Promise<TeardownResult>;
   /** Removes the program if the installer has put it there, and returns its directory. */
   removeProgram(): Promise<readonly string[]>;
