@@ -5,7 +5,7 @@ import { type ApiClient, ApiError } from './api/client.ts';
 import { retryPauseMs } from './api/retry.ts';
 import { ANNOTATIONS, type Annotations, type KubeNode } from './node-object.ts';
 
-/** After this time without a patch, the next patch is sent at once. */
+/** The time without a patch after which the next patch is sent at once. */
 const QUIET_MS = 15_000;
 
 export interface PatchGoal {

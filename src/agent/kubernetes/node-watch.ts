@@ -29,7 +29,7 @@ const PAGES_MAX = 1_000;
 const CACHED_LIST_BYTES_MAX = 16 << 20;
 /** The timeout of a watch, which is multiplied by 1 to 2 at random. Ending watches spreads them over all API servers. */
 const WATCH_SECONDS = 300;
-/** A watch that has lasted this long resets the backoff. */
+/** How long a watch must last to reset the backoff. */
 const STABLE_MS = 1_000;
 const HTTP_GONE = 410;
 /** The status of a timeout. The server also sends it for a version from the future, as after a restore of etcd. */

@@ -64,7 +64,7 @@ export async function dropInWarnings(
   return warnings;
 }
 
-/** Reports the missing ones of two options without which Docker's nftables backend drops what other hosts send to docker0. */
+/** Reports missing options. Without both, Docker's nftables backend drops what other hosts send to docker0. */
 function missingNftablesOptions(settings: DaemonSettings, dockerOptions: DockerOptions): readonly Problem[] {
   const options = [
     ...(valuesOf(settings, 'bridge-accept-fwmark').at(-1)?.value ? [] : [ACCEPT_MARK_OPTION]),

@@ -14,7 +14,7 @@ const SEQUENCE = new RegExp(
 const INVITATION = /(?:\b[Rr]un|\bwith|:) $/;
 /** What may follow a command on a later line. A condition or a host there would be read too late. */
 const SEQUEL = /^(?:$|;| [A-Z"]| (?:and|then|or|which|so) )/;
-/** A sentence that gives a command's purpose after it. */
+/** Matches a sentence that gives a command's purpose after it. */
 const PURPOSE_LAST = new RegExp(`\\bRun (${COMMAND}) to ([\\w ]+)\\.(?= |$)`, 'g');
 /** Matches the commands that discard data, and so must be read with the conditions in their sentence. */
 const DESTRUCTIVE =

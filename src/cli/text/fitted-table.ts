@@ -4,7 +4,7 @@ import { table } from './format.ts';
 
 const WIDTH = 80;
 const GAP = 2;
-/** No column is cut below this width. */
+/** The width below which no column is cut. */
 const CUT_WIDTH_MIN = 10;
 
 export interface Column<T> {

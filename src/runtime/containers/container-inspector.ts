@@ -21,7 +21,7 @@ interface Request {
   isOutdated: boolean;
 }
 
-/** A container counts as stuck once its inspection has taken this long. */
+/** How long an inspection may take before its container counts as stuck. */
 const STUCK_MS = 5_000;
 /** How many stopped containers each round inspects again, in turn, because a start can hang before its first event. */
 const RECHECKS_MAX = 4;

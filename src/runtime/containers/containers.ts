@@ -14,7 +14,7 @@ import { normalisePorts } from './exposed-ports.ts';
 export interface ListedContainer {
   readonly id: string;
   readonly name: string;
-  /** A container that is created or waits for its restart counts as stopped. */
+  /** The container's state. One that is created or waits for its restart counts as stopped. */
   readonly state: 'running' | 'paused' | 'stopped';
   /** Set from its stop signal until it has ended. */
   readonly isStopping?: true;

@@ -24,6 +24,7 @@ export interface MountFacts {
 }
 
 /**
+ * The kind of content in a mount:
  * - `data`: each host has its own copy, so copies diverge.
  * - `unknown`: it may be data. `spread` takes it for data, and `status` does not.
  * - `shared`: it is on a file server, so all hosts see the same content.

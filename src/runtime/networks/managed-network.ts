@@ -38,7 +38,7 @@ export type NetworkPlan =
   | { readonly kind: 'refuse'; readonly refusal: UserError };
 
 const LABEL = 'io.tsflannel.managed';
-/** API 1.48 (Docker 28) added the gateway mode `nat-unprotected`, and the drop rules that make that mode necessary. */
+/** The first API version, 1.48 (Docker 28), with the gateway mode `nat-unprotected` and the drop rules that make it necessary. */
 const UNPROTECTED_API_MINOR = 48;
 
 /** Whether this is the network `tsflannel`, and not a foreign one of that name. */

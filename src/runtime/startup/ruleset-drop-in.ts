@@ -22,9 +22,9 @@ set -- "$$(printf %%s "$$1" | sed "s/${VERDICT_MAP}/${plainType(VERDICT_MAP)}/g"
 `;
 
 /**
- * A failure is logged as an error, for which "<3>" stands. The "-" lets the unit start anyway: the drop-in outlives this
- * program, and removing the package nftables must not stop every container of the host.
- * The exit code 139 is a crash on another program's sets, which the second attempt does not read.
+ * The text of the drop-in for `unit`. A failure to load the rules is logged as an error, for which "<3>" stands. The "-"
+ * lets the unit start anyway: the drop-in outlives this program, and removing the package nftables must not stop every
+ * container of the host. The exit code 139 is a crash on another program's sets, which the second attempt does not read.
  */
 export function rulesetDropInText(
   unit: Runtime['bootUnit'],

@@ -12,7 +12,7 @@ import { containerNetworks } from '../../../services/catalog/container-networks.
 import type { AgentParts } from '../agent-parts.ts';
 import { describeContainers, forLearners, withHistory } from './container-list.ts';
 
-/** A member that this host has not heard from for this long is reported as lost. */
+/** How long a member may send nothing before this host reports it as lost. */
 const LOST_MS = 1_000;
 
 interface Listing {

@@ -27,7 +27,7 @@ export interface ApiLimits {
   readonly connectMs: number;
   /** The time limit for a whole response, and for the headers of a watch. */
   readonly responseMs: number;
-  /** After this long without an event, a watch ends with QuietWatch. */
+  /** How long a watch may go without an event before it ends with QuietWatch. */
   readonly silenceMs: number;
 }
 
