@@ -95,13 +95,19 @@ function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family)
   };
 }
 
-/** Null if no outer packets of this family arrive: WireGuard carries both families in one. */
+/**
+ * The address and port at which the tunnel's outer packets arrive. Null if none of this family do: WireGuard
+ * carries both families in one.
+ */
 function tunnelEndpointOf({ host }: HostState, tunnel: Tunnel | null, family: Family): TunnelEndpoint | null {
   const ip = hostAddress(host, family);
   return ip !== null && tunnel?.outerFamily(family) === family ? { ip, port: tunnel.port } : null;
 }
 
-/** The peers with a direct path. Through a tunnel, and in an encrypted network, a host sends from its subnet's base address. */
+/**
+ * The addresses of the peers with a direct path. Through a tunnel, and in an encrypted network, a host sends from its
+ * subnet's base address.
+ */
 function directSenders({ leases, onLink }: HostState, tunnel: Tunnel | null, family: Family): readonly Ip[] {
   const backend = leases.config.Backend;
   if (tunnel?.isEncrypted || (backend.Type === 'vxlan' && !backend.DirectRouting)) return [];

@@ -100,7 +100,7 @@ export function withKnownAddresses(host: HostInterface, { attributes }: Lease): 
 interface KernelInput {
   readonly snapshot: LeaseSnapshot<NetworkConfig>;
   readonly host: HostInterface;
-  /** A peer without an entry gets no route. */
+  /** The selected paths by subnet of the peer. A peer without an entry gets no route. */
   readonly paths: ReadonlyMap<Cidr, SelectedPath>;
   readonly keyPair?: TunnelInput['keyPair'] | undefined;
   /** The ranges of the named networks to route. */

@@ -23,7 +23,7 @@ export interface StartupProtection {
   readonly networks: readonly NamedNetwork[];
 }
 
-/** Rejects with a KernelError. */
+/** Finds the devices and named networks that the last run has left protected. Rejects with a KernelError. */
 export async function findStartupProtection(
   leases: LeaseSnapshot<NetworkConfig>,
   kernel: Pick<Kernel, 'read'>,

@@ -42,7 +42,7 @@ export class SubnetFileWriter {
     return this.#isForeign ? [foreignSubnetFile(this.#options.path, this.#options.copyPath)] : [];
   }
 
-  /** Makes the next update write the file even if the lease is the same. One that is under way does not count. */
+  /** Makes the next update write the file even if the lease is the same. An update that is under way does not count. */
   reset(): void {
     this.#isResetDue = true;
   }

@@ -69,11 +69,11 @@ export interface FamilyHost {
 
 export interface Reading {
   readonly rules: KernelRules;
-  /** False if a tool has failed, so that `rules` are those of an earlier pass, or NO_RULES. */
+  /** Whether `rules` were read in this pass. If a tool has failed, they are those of an earlier pass, or NO_RULES. */
   readonly isCurrent: boolean;
   /** True if `rules` are NO_RULES, and the kernel's main table has flannel's masquerade. */
   readonly keepsMasquerade: boolean;
-  /** Read only for a plan that needs them. Null if nft has never listed them. */
+  /** The chains of nftables, read only for a plan that needs them. Null if nft has never listed them. */
   readonly nativeChains?: readonly NftChain[] | null;
 }
 
@@ -91,11 +91,11 @@ export interface FamilyPlan {
   readonly podBridges: readonly BridgeRange[];
   /** Whether the chains of nftables may keep clients out that iptables admits. */
   readonly needsNativeChains: boolean;
-  /** Null if another program has turned forwarding on, so that the host gets no routing filter. */
+  /** The zones of the routing filter; null if another program has turned forwarding on, so that the host gets none. */
   readonly zones: RoutingZones | null;
   /** The main table, then its variants for a kernel that refuses a feature. */
   readonly main: readonly [MainVariant, ...MainVariant[]];
-  /** Keeps containers closed if the kernel refuses every variant. */
+  /** The tables that keep containers closed if the kernel refuses every variant. */
   readonly closed: readonly Table[];
   readonly relay: readonly Table[];
   readonly traffic: readonly Table[];
@@ -117,7 +117,7 @@ export interface ForwardingPlan {
   /** The routing filter of a host that has it in nftables. */
   readonly routingTables: readonly Table[];
   readonly iptables: IptablesWanted;
-  /** For a kernel without the match for marks, which only named networks need. Null if there are none. */
+  /** The fallback for a kernel without the match for marks, which only named networks need. Null if there are none. */
   readonly withoutNamedNetworks: IptablesWanted | null;
 }
 
@@ -205,7 +205,10 @@ export function planForwarding(plan: FamilyPlan, checked: FirewallConfig | null)
   return { routingTables, iptables, withoutNamedNetworks };
 }
 
-/** The filter is in iptables wherever a foreign accept there may have to override it. */
+/**
+ * Places the routing filter in iptables or nftables. It is in iptables wherever a foreign accept there may
+ * have to override it.
+ */
 export function planRouting(
   f: Family,
   zones: RoutingZones | null,
@@ -218,7 +221,7 @@ export function planRouting(
   return { chains: statelessRoutingRules(zones, checked && partOf(checked, f)), tables: [] };
 }
 
-/** Our rules in a complete iptables. */
+/** tsflannel's rules for an iptables that has all its modules. */
 function planAccepts(plan: FamilyPlan, checked: FirewallConfig, filter: RoutingRules | null): IptablesWanted {
   const { config, interfaces, present, needs } = plan;
   const family = partOf(checked, familyOf(plan.family));

@@ -40,7 +40,7 @@ export interface Firewall {
   relayedBytes(): number | null;
   /** The rules of other programs. Throws TsflannelError if a tool is missing or fails. */
   readForeignRules(family: Family): Promise<Ruleset>;
-  /** Those rules as of the last search for foreign drops; null before the first. Starts no tool. */
+  /** The rules of other programs as of the last search for foreign drops; null before the first. Starts no tool. */
   checkedRules(family: Family): Ruleset | null;
   /** Looks for foreign drops now. False while a finding awaits its confirmation. */
   recheck(): Promise<boolean>;
@@ -68,7 +68,7 @@ export interface Protection {
   readonly closedNetworks: ReadonlyMap<string, Problem>;
   /** The features that have failed. They are among `problems` too. */
   readonly failures: readonly Problem[];
-  /** The one of them that concerns the isolation or the restrictions of named networks. */
+  /** The failure that concerns the isolation or the restrictions of named networks; null if there is none. */
   readonly networkRulesFailure: Problem | null;
   /** From this `performance.now` time on, `apply` tries the refused rules again. Infinite if there are none. */
   readonly retryAtMs: number;

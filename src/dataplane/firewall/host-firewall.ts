@@ -70,7 +70,10 @@ const ROUNDS_MAX = 3;
  * reload of firewalld briefly drops everything, which would be a false alarm.
  */
 const STABLE_MS = 2_000;
-/** The longest wait for that. A drop found in changing rules is confirmed after another `STABLE_MS`. */
+/**
+ * The longest wait for the rules to stop changing. A drop found in changing rules is confirmed after another
+ * `STABLE_MS`.
+ */
 const UNCHECKED_MS_MAX = 5_000;
 
 interface HostFirewallOptions {
@@ -92,7 +95,7 @@ interface HostFirewallOptions {
   readonly resolvers?: () => readonly Ip[];
   /** Keeps named networks closed at the next boot. Left out on a host where systemd does not start Docker. */
   readonly bootFilter?: NetworksBootFilter;
-  /** The same for the IPv6 subnet. */
+  /** Keeps the IPv6 subnet closed at the next boot, like `bootFilter`. */
   readonly subnetBootFilter?: SubnetBootFilter;
   /** Runs the tools; by default each as a new process in this network namespace. */
   readonly exec?: Exec;
@@ -231,7 +234,8 @@ export class HostFirewall implements Firewall {
   get iptablesLacks(): IptablesLack | undefined {
     const [ipv4, ipv6] = FAMILIES.map((f) => this.#families[f].lastRead.tables.lacks);
     const hasIpv4 = this.#config?.families.some((family) => familyOf(family) === 4);
-    // IPv4 speaks for the host. But the CNI configuration has to know of modules that either family lacks.
+    // The result for IPv4 stands for the host. But the CNI configuration has to know of modules that either
+    // family lacks.
     if (ipv6 === 'modules') return ipv6;
     return ipv4 ?? (hasIpv4 ? undefined : ipv6);
   }
@@ -541,7 +545,7 @@ function isStable({ sinceMs }: Settled): boolean {
   return performance.now() - sinceMs >= STABLE_MS;
 }
 
-/** Both families may report the same problem. */
+/** The problems without duplicates, because both families may report the same one. */
 function distinct(problems: readonly Problem[]): readonly Problem[] {
   return [...new Map(problems.map((one) => [one.text, one])).values()];
 }

@@ -50,7 +50,10 @@ export class PeerBonds {
     return [...this.#hosts].flatMap(([ip, host]) => (hasChanged(host) ? ip : []));
   }
 
-  /** `resolved` has the MAC that ARP gave for each next hop. Rejects with a KernelError. */
+  /**
+   * Decides which announced MACs are accepted. `resolved` has the MAC that ARP gave for each next hop.
+   * Rejects with a KernelError.
+   */
   async update(iface: string, resolved: ReadonlyMap<Ip, Mac | null>): Promise<void> {
     const bonded = [...this.#hosts].filter(([ip, host]) => resolved.get(ip) && this.#announced.has(host));
     const neighbours = bonded.length === 0 ? [] : [...resolved, ...(await this.#gateways(iface))];

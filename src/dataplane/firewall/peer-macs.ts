@@ -23,7 +23,10 @@ const CHANGED_AT_ONCE = 5;
 const RESOLVED_AT_ONCE = 64;
 /** If a direct path replies again this soon after the firewall began to accept any MAC, the MAC counts as the cause. */
 const RECOVERY_MS = 10_000;
-/** Probes take time to fail, so an outage that is noticed this soon after a peer announced new MACs may have begun before. */
+/**
+ * How long after a peer has announced new MACs those explain an outage. Probes take time to fail, so the outage may
+ * have begun before.
+ */
 const NOTICE_MS = 10_000;
 /**
  * How long to remember that a peer was unresponsive on all paths. A peer that sends from several MACs stops responding again
@@ -55,7 +58,7 @@ export class PeerMacs {
   readonly #directDead = new Map<Ip, number | null>();
   /** The peers that send from other MACs than ARP gives. */
   readonly #varying = new Map<Ip, VaryingPeer>();
-  /** What the store holds of them; null until it was read. */
+  /** The varying peers that the store holds; null until it was read. */
   #stored: readonly VaryingPeer[] | null = null;
   /** The peers in `#directDead` whose tunnel stopped responding too. */
   readonly #allDead = new Set<Ip>();
@@ -124,7 +127,10 @@ export class PeerMacs {
     return hasFound || [...changed].some((ip) => !this.#varying.has(ip) && this.#macs.get(ip) != null);
   }
 
-  /** Takes effect with the next `learn`. New MACs explain a peer's outages, so it is no longer accepted from any MAC for those. */
+  /**
+   * Sets the MACs that peers announce for their bonds, from the next `learn` on. New MACs explain a peer's outages, so
+   * those outages no longer get it accepted from any MAC.
+   */
   setBondMacs(announced: AnnouncedMacs): void {
     for (const ip of this.bonds.setAnnounced(announced)) {
       this.#varying.delete(ip);

@@ -20,11 +20,14 @@ export interface StrictHook {
   readonly destinations: readonly Ip[];
 }
 
-/** A hook is null if firewalld does not reject such connections there, or has a rule that is not understood. */
+/**
+ * What firewalld permits at each hook. A hook is null if firewalld does not reject such connections there, or
+ * has a rule that is not understood.
+ */
 export interface StrictForwarding {
-  /** For containers and other machines. */
+  /** The hook for containers and other machines. */
   readonly forward: StrictHook | null;
-  /** For the programs of this host. */
+  /** The hook for the programs of this host. */
   readonly output: StrictHook | null;
 }
 
@@ -69,7 +72,10 @@ export function allRejectedPorts(hook: StrictHook | null): readonly PortRange[] 
   return PORT_PROTOCOLS.flatMap((protocol) => rejectedPorts(hook, { protocol, first: 1, last: PORT_MAX }));
 }
 
-/** What permits forwarded ports. No host has the slot 0, and so none has the first transit address. */
+/**
+ * The facts for the advice that permits forwarded ports. The first transit address is unused, because no host
+ * has the slot 0.
+ */
 export function portPermit(ranges: readonly PortRange[]): Permit {
   return { unused: cidrBase(TRANSIT_RANGE), ports: [...new Set(ranges.map(rangeText))], isForHost: false };
 }

@@ -95,7 +95,10 @@ export class FamilyDrivers {
     return this.#lastRead;
   }
 
-  /** If nft or iptables-save fails, records that, and returns the chains of the last listing; null before the first. */
+  /**
+   * Reads the chains of nftables. If a tool fails, it records that, and returns the last listing; null before the
+   * first.
+   */
   async readNativeChains(failures: Failures): Promise<readonly NftChain[] | null> {
     try {
       this.#nativeChains = (await this.#foreignTables.read(this.family)).nftables;

@@ -38,8 +38,8 @@ export class FlannelKeeper {
   }
 
   /**
-   * Until the chains were in place once, a failure throws TsflannelError and ends the pass, so that the
-   * earlier rules stay and the agent does not become ready.
+   * Repairs flannel's chains. Until the chains were in place once, a failure throws TsflannelError and ends
+   * the pass, so that the earlier rules stay and the agent does not become ready.
    */
   async apply(
     tables: VariantTables,

@@ -76,7 +76,10 @@ function tableName(family: Family): string {
   return `flannel-ipv${family}`;
 }
 
-/** Empty if the host lacks the tool, the address family or the table, and so has no such rules. */
+/**
+ * The output of a listing command. Empty if the host lacks the tool, the address family or the table, and so
+ * has no such rules.
+ */
 async function listRules(run: Exec, command: readonly string[]): Promise<string> {
   const listed = await run(command).catch(() => null);
   return listed?.code === 0 ? listed.stdout : '';

@@ -125,7 +125,7 @@ export class ForeignCheck {
   }
 }
 
-/** kube-proxy has this chain in its iptables and IPVS modes, and this table in its nftables mode. */
+/** Whether kube-proxy has rules: a chain in its iptables and IPVS modes, or a table in its nftables mode. */
 function hasKubeProxy({ iptables, nftables }: Ruleset, version: Family): boolean {
   return (
     iptables.some((variant) => variant.get('nat')?.has(SERVICES_CHAIN)) ||

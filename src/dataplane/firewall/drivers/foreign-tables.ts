@@ -17,11 +17,11 @@ import type { Ruleset } from '../inspection/evaluator.ts';
 import { parseRuleset } from '../inspection/ruleset.ts';
 import { readRuleset, saveVariants } from './read-ruleset.ts';
 
-/** Each takes a process. With more, reading everything is cheaper. */
+/** The most tables that are listed one by one. Each takes a process, so with more, reading everything is cheaper. */
 export const LISTED_TABLES_MAX = 4;
 /** The remarks on a table with native rules or base chains: those of iptables-save, and `REBUILT_NOTE`. */
 const NATIVE_PART = /^# (Table|Rebuilt) /m;
-/** nft might parse any other name as a further command. */
+/** Matches the table names that are safe to pass to nft, which might parse any other as a further command. */
 export const PLAIN_NAME: RegExp = /^\w[\w-]*$/;
 
 export class ForeignTables {

@@ -33,7 +33,7 @@ export interface Found {
 
 const NOTHING_FOUND: Found = { sysctls: {}, filters: {} };
 
-/** Returns NOTHING_FOUND if the file is missing or predates the last boot, which undid our changes. */
+/** Reads found.json. Returns NOTHING_FOUND if it is missing or predates the last boot, which undid our changes. */
 export async function readFound(path: string, bootId: string): Promise<Found> {
   const file = await new StateFile(path, FORMAT).readOfBoot(bootId);
   return file === null ? NOTHING_FOUND : { sysctls: file.sysctls, filters: file.filters };

@@ -1,4 +1,7 @@
-/** Writes tables that recognise a network's frames in the best way that the kernel has. */
+/**
+ * Writes tables that recognise a network's frames by their bridge or, if the kernel cannot do that, by their
+ * address.
+ */
 import type { Table } from '../../../linux/firewall/nft/nft-description.ts';
 import type { TableClaim } from '../../../linux/firewall/nft/nft-tables.ts';
 import { combine, type Outcome } from '../../../linux/firewall/outcome.ts';

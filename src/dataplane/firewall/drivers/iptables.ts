@@ -46,7 +46,7 @@ export interface FilterMemory {
   readonly store: (found: FilterFound) => Promise<void>;
 }
 
-/** Writing `raw` first is safe: packets that it accepts must still pass `filter`. */
+/** The tables in the order of writing. `raw` can safely be first: packets that it accepts must still pass `filter`. */
 const TABLES = ['raw', 'filter'] as const;
 type TableName = (typeof TABLES)[number];
 
@@ -114,7 +114,10 @@ export class Iptables {
     return tables;
   }
 
-  /** Names no table, because iptables-legacy creates each table that it is asked for. */
+  /**
+   * Reads all tables of iptables-legacy. The command names none, because iptables-legacy creates each table
+   * that is named.
+   */
   async #readLegacy(): Promise<VariantTables> {
     const tool = `${this.#tool}-legacy`;
     return parseSaved(tool, {

@@ -25,7 +25,7 @@ export interface Isolated {
   readonly outcome: Outcome;
   /** The bridges of the networks that are isolated. */
   readonly bridges: readonly string[];
-  /** Why other networks are not; null if all are. */
+  /** Why the other networks are not isolated; null if all are. */
   readonly obstacle: Problem | null;
   /** Why the isolation or the restrictions are not up to date, even if earlier rules still hold. */
   readonly failure: Problem | null;
@@ -34,9 +34,12 @@ export interface Isolated {
 export class Isolation {
   readonly #restrictions: RestrictionDriver;
   readonly #table: ProtectingTable;
-  /** Needs the kernel module nft_meta_bridge. */
+  /** The table that checks the sources within a bridge. It needs the kernel module nft_meta_bridge. */
   readonly #ports: TableClaim;
-  /** Needs the family `arp`. Without it, proxy ARP covers more addresses, whose packets are still dropped. */
+  /**
+   * The table that limits proxy ARP. It needs the family `arp`. Without it, proxy ARP covers more addresses,
+   * whose packets are still dropped.
+   */
   readonly #arp: TableClaim;
   readonly #sysctls: Sysctls;
   readonly #bootFilter: NetworksBootFilter | null;
@@ -68,7 +71,10 @@ export class Isolation {
     return restricted.map(({ bridge }) => bridge);
   }
 
-  /** `established` are the bridges of the networks that worked before, and that a failure must not close. */
+  /**
+   * Applies the isolation and the restrictions of named networks. `established` has the bridges of the
+   * networks that worked before, and that a failure must not close.
+   */
   async apply(
     wanted: FirewallConfig,
     interfaces: HostInterfaces,
@@ -109,7 +115,10 @@ export class Isolation {
     };
   }
 
-  /** The last variant has only the established networks, in case the rules of a new one are refused. */
+  /**
+   * Installs the isolation table. Its last variant has only the established networks, in case a new one's
+   * rules are refused.
+   */
   #setTable(
     config: FirewallConfig,
     links: readonly string[],

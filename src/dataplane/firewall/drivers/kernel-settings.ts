@@ -21,7 +21,10 @@ import { type FirewallConfig, familyOf, localNetworks, tunnelDevice, uplinks } f
 import type { Failures } from './failures.ts';
 import type { Records } from './records.ts';
 
-/** A peer takes up to two neighbour entries in a family. By default the kernel evicts entries from 512 on. */
+/**
+ * The most hosts for which the default neighbour limits suffice. A peer takes up to two entries in a family,
+ * and the kernel evicts entries from 512 on.
+ */
 const FEW_HOSTS_MAX = 256;
 
 type Needs = Parameters<typeof settingChanges>[1] & { readonly forwarded: readonly Family[] };
@@ -43,7 +46,7 @@ export class KernelSettings {
     this.#records = records;
   }
 
-  /** Turns forwarding on only in the families `forwarded`. */
+  /** Sets the sysctls that the configuration needs. Forwarding is turned on only in the families `forwarded`. */
   async apply(config: FirewallConfig, forwarded: readonly Family[], failures: Failures): Promise<Outcome> {
     const limits = hasManyHosts(config) ? await this.#raiseNeighbourLimits(failures) : 'unchanged';
 
@@ -115,7 +118,7 @@ export class KernelSettings {
     await this.#records.storeFound({ ...found, sysctls: Object.fromEntries(others) });
   }
 
-  /** Keeps the first value that was found: that is the one to go back to. */
+  /** Records the old values of sysctls. An earlier record is kept, because it has the value to restore. */
   async #record(old: readonly (readonly [key: string, value: string])[]): Promise<void> {
     const found = await this.#records.readFound();
     if (old.every(([key]) => key in found.sysctls)) return;
@@ -138,7 +141,10 @@ function needsOf(config: FirewallConfig, forwarded: readonly Family[]): Needs {
   };
 }
 
-/** Counts the addresses of both families, because the agents may use a family that the containers lack. */
+/**
+ * Whether the cluster needs higher neighbour limits. Both families count, because the agents may use one that
+ * the containers lack.
+ */
 export function hasManyHosts({ families }: FirewallConfig): boolean {
   const addresses = [...new Set(families.flatMap(({ memberIps }) => memberIps))];
   return FAMILIES.some((family) => addresses.filter((ip) => ipFamily(ip) === family).length > FEW_HOSTS_MAX);

@@ -15,7 +15,7 @@ export interface Installed<V> {
   readonly outcome: Outcome;
   /** The variant that the kernel has now. */
   readonly variant: V | 'earlier' | 'closed';
-  /** Why that is not the first variant; null if it is. */
+  /** Why the first variant was refused; null if the kernel has it. */
   readonly error: unknown;
 }
 
@@ -49,7 +49,10 @@ export class ProtectingTable {
   }
 }
 
-/** Tells a complete table from the closing rules, which have no NAT. One that nft cannot list counts too. */
+/**
+ * Whether the kernel has a complete table, and not only the closing rules, which have no NAT. A table that
+ * nft cannot list counts as complete.
+ */
 export function isWorking(content: TableContent): boolean {
   return content.state === 'unknown' || content.hasNat;
 }

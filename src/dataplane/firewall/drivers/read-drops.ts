@@ -16,7 +16,7 @@ export interface Drop {
   readonly src: Ip;
   readonly dst: Ip;
   readonly protocol: number;
-  /** 0 for ICMP. */
+  /** The destination port; 0 for ICMP. */
   readonly port: number;
   /** The destination before NAT; left out if that is the same. */
   readonly published?: { readonly address: Ip; readonly port: number };
@@ -25,11 +25,11 @@ export interface Drop {
   readonly ageSeconds: number;
 }
 
-/** Each part of a key is padded to four bytes. */
+/** The offsets within the key of a record. Each part is padded to four bytes. */
 const KEY_AT = { src: 0, dst: 4, protocol: 8, port: 12 } as const;
 const REFUSAL_KEY_AT = { client: 0, server: 4, port: 8, originalAddress: 12, originalPort: 16 } as const;
 
-/** No drops on a host without named networks. Throws a NetlinkError. */
+/** Reads the recorded drops; none on a host without named networks. Throws a NetlinkError. */
 export function readDrops(system: SetReader): {
   readonly drops: readonly Drop[];
   readonly isComplete: boolean;
@@ -80,7 +80,7 @@ function ageOf(expiresMs: number, timeoutMs: number): number {
   return Math.max(0, Math.floor((timeoutMs - expiresMs) / 1_000));
 }
 
-/** `timeoutMs` is that of the set. Throws a NetlinkError. */
+/** Reads the drops that one set has recorded. `timeoutMs` is the set's timeout. Throws a NetlinkError. */
 export function readRecord(system: SetReader, name: SetName, timeoutMs?: number): readonly Drop[] {
   return dropsOf(system.readExpiringElements(name) ?? [], timeoutMs);
 }

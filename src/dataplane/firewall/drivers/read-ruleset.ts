@@ -23,8 +23,8 @@ export async function readRuleset(run: Exec, family: Family): Promise<Ruleset> {
 }
 
 /**
- * Plain `iptables-save` shows only one variant, legacy or nft, and other programs may use the other. This reads
- * both by name. The output of a variant that is not installed is empty.
+ * The output of iptables-save for both variants, legacy and nft; empty for one that is not installed. Plain
+ * `iptables-save` shows only one, and other programs may use the other.
  */
 export function saveVariants(run: Exec, family: Family): Promise<readonly string[]> {
   const tools = IPTABLES_VARIANTS.slice(1).map((variant) => `${IPTABLES[family]}${variant}-save`);

@@ -19,10 +19,13 @@ import type { HostSourceNat } from '../rules/foreign/source-nat.ts';
 import { LISTED_TABLES_MAX, PLAIN_NAME } from './foreign-tables.ts';
 import { saveVariants } from './read-ruleset.ts';
 
-/** These tables masquerade only for containers, and change with each. */
+/** The runtimes' tables, which are not read: they masquerade only for containers, and change with each. */
 const RUNTIME_TABLES: readonly string[] = [DOCKER_TABLE, KUBE_PROXY_TABLE];
 
-/** Without an index, everything is listed. If nft fails, the native rules of `last` stay. */
+/**
+ * Reads the source NAT of other programs. Without an index, all tables are listed. If nft fails, the native
+ * rules of `last` stay.
+ */
 export async function readSourceNat(
   run: Exec,
   index: TableIndex | null,
@@ -50,7 +53,10 @@ export async function readSourceNat(
   return { rules: [...rules, ...last.rules.filter(({ origin }) => origin === 'nft')], isComplete: false };
 }
 
-/** A tool's name does not tell its variant, so this compares its rules with the kernel's tables. */
+/**
+ * Whether the variant of iptables that was not read may have NAT rules. A tool's name does not tell its
+ * variant, so this compares its rules with the kernel's tables.
+ */
 function hasNatInOtherVariant(
   index: TableIndex,
   family: Family,
@@ -65,7 +71,7 @@ function hasNatInOtherVariant(
   return hasReadOne ? inLegacy && inNft : inLegacy || inNft;
 }
 
-/** Null stands for all tables. Throws TsflannelError. */
+/** nft's listing of these tables, or of all tables for null. Throws TsflannelError. */
 async function listTables(run: Exec, family: Family, tables: readonly TableInfo[] | null): Promise<string> {
   if (
     tables === null ||

@@ -20,7 +20,7 @@ import type { System } from '../../../linux/system.ts';
 import { isFromClient, type SocketsByAddress } from '../mid-stream/client-evidence.ts';
 import type { LocalSockets } from '../mid-stream/local-sockets.ts';
 
-/** One read of conntrack serves the tables that return together. */
+/** The delay before conntrack is read, so that one read serves the tables that return together. */
 const DELAY_MS = 250;
 const RETRY_MS = 30_000;
 /** The most connections whose sockets are looked for. The ports decide about further connections. */
@@ -32,7 +32,7 @@ export class Rechecker {
   readonly #system: Conntrack;
   readonly #sockets: Pick<LocalSockets, 'read'>;
   readonly #worker: Worker;
-  /** By their JSON, so that nothing piles up while conntrack cannot be read. */
+  /** The pending rechecks by their JSON, so that nothing piles up while conntrack cannot be read. */
   readonly #pending = new Map<string, Recheck>();
 
   constructor(system: Conntrack, sockets: Pick<LocalSockets, 'read'>, log: Pick<Log, 'error'>) {
@@ -49,7 +49,7 @@ export class Rechecker {
     });
   }
 
-  /** To be called when a table was written whole. */
+  /** Schedules the rechecks of a table that was written whole. */
   noteRewrite({ rechecks = [] }: Table): void {
     for (const recheck of rechecks) this.#pending.set(JSON.stringify(recheck), { ...recheck });
     if (rechecks.length > 0) this.#worker.wake(DELAY_MS);
@@ -100,7 +100,10 @@ export function isUnchecked(
   );
 }
 
-/** A VXLAN flow never gets a reply, so deleting its entry harms nobody, even if it is another program's. */
+/**
+ * Whether the entry is a VXLAN flow with source NAT. Such a flow never gets a reply, so deleting its entry
+ * harms nobody, even if it is another program's.
+ */
 function isTranslatedTunnel({ original, status }: ConntrackEntry, rechecks: readonly Recheck[]): boolean {
   if (original.protocol !== IP_PROTOCOL.udp) return false;
   if ((status & CT_STATUS.srcNat) === 0 || (status & CT_STATUS.seenReply) !== 0) return false;

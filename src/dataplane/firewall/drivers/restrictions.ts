@@ -73,7 +73,7 @@ export class RestrictionDriver {
     return this.#problems;
   }
 
-  /** Those of these networks that need no restrictions, or have them from an earlier agent. */
+  /** The networks among `networks` that need no restrictions, or have them from an earlier agent. */
   async inherit(networks: readonly NetworkNeeds[]): Promise<readonly NetworkNeeds[]> {
     const lacking = await this.#lackingTables(networks);
     const inherited = networks.filter((network) => !lacking.includes(network));
@@ -106,7 +106,7 @@ export class RestrictionDriver {
     return { outcome, tables, unprotected, failure };
   }
 
-  /** An earlier agent's tables are assumed to have the options that these networks have at the first pass. */
+  /** Counts an earlier agent's tables as in place, assuming that they have the networks' options of the first pass. */
   #adoptInherited(networks: readonly FirewallNetwork[]): void {
     const inherited = networks.filter(({ bridge }) => this.#inherited.includes(bridge));
     this.#inKernel = [...this.#inKernel, ...inherited];
@@ -136,7 +136,7 @@ export class RestrictionDriver {
     return isUsed ? failures.add(isLanOpen ? `${NOT_UPDATED}. ${LAN_OPEN}` : NOT_UPDATED, error) : null;
   }
 
-  /** Throws TsflannelError. */
+  /** Removes the tables of the restrictions. Throws TsflannelError. */
   async remove(): Promise<void> {
     this.#wanted = [];
     this.#inKernel = [];
@@ -160,7 +160,10 @@ export class RestrictionDriver {
     ];
   }
 
-  /** Containers that have learnt each other's MACs would otherwise keep sending there for up to a minute. */
+  /**
+   * Announces the host's MAC for all addresses of enforced networks. Containers that have learnt each other's
+   * MACs would otherwise keep sending there for up to a minute.
+   */
   #attractNeighbours(): void {
     try {
       for (const { bridge, slice } of this.#wanted.filter(isEnforced)) {

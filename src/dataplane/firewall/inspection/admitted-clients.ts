@@ -138,7 +138,10 @@ function maySkipLastRule({ chains }: ClientRules): boolean {
   );
 }
 
-/** False if something else closes the containers, or if the present rules say nothing about them. */
+/**
+ * Whether only iptables decides who reaches the containers. False if something else closes them, or if the
+ * present rules say nothing about them.
+ */
 function dependsOnIptables({ config, family, rules, seen, ingress }: ClientFacts): boolean {
   const { tables, docker } = rules;
   const isClosedInNftables = docker !== null || ingress.openBridges.includes(family.bridge ?? DEFAULT_DEVICE);
@@ -149,7 +152,10 @@ function dependsOnIptables({ config, family, rules, seen, ingress }: ClientFacts
   return !(isClosedInNftables || hasNoContainers || hasLostDockerRules || isUnreadable);
 }
 
-/** A firewall translated from iptables keeps names such as `ip filter FORWARD`, but only nft lists it. */
+/**
+ * Whether iptables-save lists this chain. A firewall translated from iptables keeps names such as `ip filter
+ * FORWARD`, but only nft lists it.
+ */
 function isListedByIptables(chain: NftChain, { lacks, nativeTables = [] }: VariantTables): boolean {
   return isOfIptables(chain) && lacks !== 'program' && !nativeTables.includes(chain.table);
 }
@@ -161,7 +167,10 @@ function rawWithContainer({ config, rules: { tables } }: ClientFacts, { dst, out
   return new Map(tables.raw).set('PREROUTING', { policy: 'ACCEPT', rules });
 }
 
-/** The evaluator does not follow marks, so the rule that sets Tailscale's mark stands for the accept. */
+/**
+ * The table with an accept in place of the rule that sets Tailscale's mark, because the evaluator does not
+ * follow marks.
+ */
 function withTailscaleAccept(filter: ChainTable): ChainTable {
   const chain = filter.get('ts-forward');
   if (chain === undefined) return filter;
@@ -169,7 +178,10 @@ function withTailscaleAccept(filter: ChainTable): ChainTable {
   return new Map(filter).set('ts-forward', { ...chain, rules });
 }
 
-/** Our accepts are for members and allowed sources, which the gateway filter knows by itself. */
+/**
+ * The table with tsflannel's chains emptied. Their accepts are for members and allowed sources, which the
+ * gateway filter knows by itself.
+ */
 function withoutOwnRules(table: ChainTable): ChainTable {
   return new Map(
     [...table].map(([name, chain]) => [

@@ -1,7 +1,7 @@
 /** Finds the long chains of iptables in which programs such as fail2ban list the addresses that may not reach the host. Pure. */
 import { type ChainTable, rulesOf } from '../../../linux/firewall/iptables/iptables-text.ts';
 
-/** Reading a shorter chain again costs less than starting the tool. */
+/** The fewest rules of a blocklist. Reading a shorter chain again costs less than starting the tool. */
 const RULES_MIN = 256;
 
 /** The long chains of the table `filter` that lead to no other, and that packets for the host meet but forwarded ones do not. */
@@ -18,7 +18,7 @@ export function hostBlocklists(filter: ChainTable): readonly string[] {
     .filter((name) => forHost.has(name) && !forwarded.has(name) && reachedFrom(filter, name).size === 1);
 }
 
-/** Includes `start`. */
+/** The chains that packets can reach from `start`, including itself. */
 function reachedFrom(table: ChainTable, start: string): ReadonlySet<string> {
   const reached = new Set([start]);
   for (const chain of reached)

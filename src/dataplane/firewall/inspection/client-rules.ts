@@ -28,7 +28,7 @@ export interface ClientRules {
   readonly chains: ReadonlyMap<string, readonly ClientRule[]>;
 }
 
-/** Whether the samples differ in this field. */
+/** Whether a field describes the client, so that the sample packets differ in it. */
 export function isClientField(field: Field): field is 'in' | 'src' | 'protocol' | 'port' {
   return field === 'in' || field === 'src' || field === 'protocol' || field === 'port';
 }

@@ -16,17 +16,20 @@ import { isContainerPort, isMatchedBy } from '../rules/main/local-bridges.ts';
 import { listedSources, namesSourceIn } from './listed-sources.ts';
 import type { HostInterfaces } from './routing-zones.ts';
 
-/** The usual names are always matched, so that a first container does not wait for the agent. */
+/** The usual names of CNI bridges. They are always matched, so that a first container does not wait for the agent. */
 const BRIDGE_NAMES: readonly string[] = ['cbr0', 'kube-bridge', 'nerdctl0', 'nomad'];
 const BRIDGE_PREFIXES: readonly string[] = ['cni'];
-/** Pods without a bridge: those of Azure, Calico, Cilium (two prefixes), AWS and GKE, and of the plugin `ptp`. */
+/**
+ * The interface prefixes of pods without a bridge: Azure, Calico, Cilium (two prefixes), AWS, GKE and the plugin
+ * `ptp`.
+ */
 const POD_PREFIXES: readonly string[] = ['azv', 'cali', 'cilium_', 'lxc', 'eni', 'gke', 'veth'];
 const PTP_PREFIXES: readonly string[] = ['veth'];
 
 const PAIR_KINDS: readonly (string | null)[] = ['veth', 'netkit'];
-/** Pods and other machines alike may be behind these. */
+/** The kinds of interface behind which there may be pods and other machines alike. */
 const SHARED_KINDS: readonly (string | null)[] = ['openvswitch', 'ipvlan', 'macvlan'];
-/** System containers are machines of their own. */
+/** Matches the bridges of system containers, which count as machines of their own. */
 const LXC_BRIDGE = /^(lxc|lxd|incus)br/;
 
 type HostLink = HostInterfaces['links'][number];
@@ -80,7 +83,7 @@ export function findCniLinks(facts: LinkFacts): CniLinks {
   const usual = {
     names: BRIDGE_NAMES,
     prefixes: [...BRIDGE_PREFIXES, ...podPrefixes(facts)],
-    // Its name has Cilium's prefix.
+    // The name lxcbr0 has Cilium's prefix.
     exceptions: hasKubelet ? ['lxcbr0'] : [],
   };
   const ofCni = sourceNat.filter(({ runtime }) => runtime === 'cni' || runtime === 'kubernetes');
@@ -112,7 +115,10 @@ export function findCniLinks(facts: LinkFacts): CniLinks {
   };
 }
 
-/** Without a kubelet, only the masquerade of an address that is on no bridge shows that `ptp` is in use. */
+/**
+ * The prefixes of the interfaces of this host's pods that have no bridge. Without a kubelet, only the
+ * masquerade of an address that is on no bridge shows that `ptp` is in use.
+ */
 function podPrefixes({ interfaces, sourceNat, hasKubelet }: LinkFacts): readonly string[] {
   if (hasKubelet) return POD_PREFIXES;
 
@@ -122,7 +128,10 @@ function podPrefixes({ interfaces, sourceNat, hasKubelet }: LinkFacts): readonly
   return sourceNat.some(isUnbridged) ? PTP_PREFIXES : [];
 }
 
-/** A veth with a subnet leads to a network, and not to one container. */
+/**
+ * Whether only containers are behind the interface. A veth with a subnet leads to a network, and not to one
+ * container.
+ */
 function isPrivate({ kind, ports, ranges }: RoutedLink): boolean {
   return kind === 'bridge' ? ports.every(isContainerPort) : ranges.length === 0;
 }

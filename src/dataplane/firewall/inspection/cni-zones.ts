@@ -35,7 +35,10 @@ export function awaitedPodBridges(
   return isAwaited ? [{ bridge: CNI_BRIDGE, range: subnet }] : [];
 }
 
-/** Null unless the policy of FORWARD is DROP, and the host is set up for pods. */
+/**
+ * This host's interfaces, sorted for the accepts for pods. Null unless the policy of FORWARD is DROP, and the
+ * host is set up for pods.
+ */
 export function cniZones(
   config: FirewallConfig,
   family: FirewallFamily,

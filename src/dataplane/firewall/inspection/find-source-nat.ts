@@ -7,7 +7,7 @@ import { type BaseChain, iptablesBase, nftBases } from './base-chains.ts';
 import { nativeChains, type Ruleset } from './evaluator.ts';
 import { namesDockerBridge } from './routing-zones.ts';
 
-/** Both bound the work for chains that jump to each other many times. */
+/** The limits of the search, which bound the work for chains that jump to each other many times. */
 const DEPTH_MAX = 16;
 const RULE_VISITS_MAX = 100_000;
 /** After more exemptions than this, any packet counts as exempt. */
@@ -23,7 +23,7 @@ const RUNTIME_NAMES: readonly (readonly [name: RegExp, runtime: NatRuntime])[] =
     'kubernetes',
   ],
 ];
-/** flannel up to 0.19 has no chain of its own. */
+/** Matches the masquerade of flannel up to 0.19, which has no chain of its own. */
 const FLANNEL_COMMENT = /comment "flanneld? masq"/;
 
 /** What is known of the packets that arrive at a chain. */
@@ -37,7 +37,7 @@ interface Search {
   visits: number;
 }
 
-/** The rules of the first variant of iptables get the origin `iptables`. */
+/** Finds the source NAT of one family. The rules of the first variant of iptables get the origin `iptables`. */
 export function findSourceNat(ruleset: Ruleset, family: Family): HostSourceNat {
   const search = (base: BaseChain, origin: Search['origin']): Search => ({
     base,

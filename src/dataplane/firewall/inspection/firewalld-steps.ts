@@ -136,7 +136,10 @@ function containerFlows(config: FirewallConfig, family: FirewallFamily): readonl
   return [...flowsToShared(shared, family), ...named];
 }
 
-/** Each sender is listed, so that containers stay closed to other machines while tsflannel's own rules are missing. */
+/**
+ * The flows from allowed sources and from peers' own addresses. Each sender is listed, so that containers stay closed
+ * to other machines while tsflannel's own rules are missing.
+ */
 function inboundFlows(family: FirewallFamily): readonly Flow[] {
   const { allowedSources = [], directSenders = [] } = family;
   return flowsToShared([...allowedSources, ...directSenders.map(hostCidr)], family);
@@ -153,7 +156,10 @@ function covers(wider: Flow, { from, to }: Flow): boolean {
   return coversDestination && cidrCovers(wider.from, from);
 }
 
-/** Null for a rule that has no source, or other conditions than addresses. */
+/**
+ * The flow that a rule of the policy accepts; null for a rule that has no source, or other conditions than
+ * addresses.
+ */
 function flowOfRule(rule: string): Flow | null {
   const from = ADDRESS_RULE.test(rule) ? rangeIn(rule, 'saddr') : null;
   return from === null ? null : { from, to: rangeIn(rule, 'daddr') };

@@ -46,7 +46,7 @@ import { totalBlock } from './total-block.ts';
 interface LocalPart {
   readonly subnet: Cidr;
   readonly bridge: string;
-  /** Left out for the shared network. */
+  /** The named network; left out for the shared one. */
   readonly named?: FirewallNetwork;
   /** The parts of the peers, and the interfaces that lead there. */
   readonly peers: readonly Pick<PeerSource, 'subnet' | 'iface'>[];

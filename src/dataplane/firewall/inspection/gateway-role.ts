@@ -22,7 +22,10 @@ export interface GatewayFacts extends ClientFacts {
 export interface GatewayPlan {
   /** Null if the host gets no gateway filter. */
   readonly filter: GatewayNeeds | null;
-  /** Native chains can only narrow what iptables admits, so most hosts need not read them. */
+  /**
+   * Whether the chains of nftables have to be read. They can only narrow what iptables admits, so most hosts
+   * need not.
+   */
   readonly needsNativeChains: boolean;
 }
 
@@ -96,7 +99,10 @@ function isForAnySender({ conditions }: SourceNat): boolean {
   return leavesBridge && conditions.every(({ isNegated }) => isNegated);
 }
 
-/** False if the kubelet's pods may get this host's subnet: without a bridge, or once the first one starts. */
+/**
+ * Whether the kubelet's pods use another network than this host's subnet. False if they may get that subnet:
+ * without a bridge, or once the first one starts.
+ */
 function hasOwnPodNetwork({ config, family, interfaces }: GatewayFacts, { certain }: CniLinks): boolean {
   if (family.bridge !== undefined) return true;
   if (config.engine?.networks.some(({ subnets }) => subnets.includes(family.subnet))) return true;

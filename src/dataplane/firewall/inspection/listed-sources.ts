@@ -6,7 +6,10 @@ import type { ForeignRule } from '../rules/foreign/foreign-rule.ts';
 
 type Bounds = readonly [first: Ip, last: Ip];
 
-/** One list for each condition that requires a source. Negated conditions and named sets are left out. */
+/**
+ * The sources that a rule requires, as one list for each such condition. Negated conditions and named sets
+ * are left out.
+ */
 export const listedSources: (rule: ForeignRule) => readonly (readonly Bounds[])[] = cached(
   ({ conditions }: ForeignRule) =>
     conditions.flatMap(({ field, values, isNegated }) => {
@@ -22,7 +25,7 @@ export function mayMatchSourceIn(rule: ForeignRule, ranges: readonly Cidr[]): bo
   );
 }
 
-/** The same, but false for a rule that lists no sources. */
+/** Whether the rule lists sources, and may match one in the ranges. */
 export function namesSourceIn(rule: ForeignRule, ranges: readonly Cidr[]): boolean {
   return listedSources(rule).length > 0 && mayMatchSourceIn(rule, ranges);
 }

@@ -10,9 +10,9 @@ import type { SourceNat } from '../rules/foreign/source-nat.ts';
 import type { FieldTest, NatMatch } from '../rules/iptables/routing-filter.ts';
 import { parsePorts } from './packet-match.ts';
 
-/** The most comparisons for one list of rules. What they have not reached stays closed. */
+/** The most comparisons for one list of rules. Rules beyond that get no match, so their traffic stays closed. */
 const STEPS_MAX = 16_384;
-/** Names that mean the same to both tools, and fit their limit. */
+/** Matches the interface names that mean the same to iptables and nft, and fit their length limit. */
 const INTERFACE = /^(?=.{1,15}$)\w[\w.+-]*(?<!\+)\*?$/;
 
 /** The first and the last of the values that a prefix, range or wildcard stands for. */
@@ -21,7 +21,7 @@ type Span = readonly [first: bigint | number | string, last: bigint | number | s
 /** The values of one field. */
 interface Domain {
   readonly all: string;
-  /** Null for a value that cannot be reproduced. */
+  /** The span of a value; null for a value that cannot be reproduced. */
   readonly spanOf: (value: string) => Span | null;
   readonly divide: (value: string) => readonly string[];
 }
@@ -33,7 +33,10 @@ interface Search {
 
 type Reproducible = Condition & { readonly field: keyof NatMatch; readonly values: readonly string[] };
 
-/** Only packets between `lans` meet the matches. A rule with a condition that cannot be reproduced has none. */
+/**
+ * The matches for the packets that the rules translate. Only packets between `lans` meet them. A rule with a
+ * condition that cannot be reproduced gets none.
+ */
 export function natMatches(
   rules: readonly SourceNat[],
   family: Family,
@@ -60,7 +63,7 @@ function holdsForNewConnections({ field, values, isNegated }: Condition): boolea
   return field === 'state' && !isNegated && values?.includes('new') === true;
 }
 
-/** iptables needs the protocol of a port. */
+/** Whether iptables can express a match: it needs the protocol of a port. */
 function isWritable({ protocol, port }: NatMatch): boolean {
   return port === undefined || (protocol?.isNegated === false && /^(tcp|udp)$/.test(protocol.value));
 }
@@ -139,7 +142,7 @@ function domainsOf(family: Family, lans: readonly string[]): Search['domains'] {
   };
 }
 
-/** A wildcard is divided into those of `known` that it matches. */
+/** The domain of a field whose values are names. A wildcard is divided into the names of `known` that it matches. */
 function namesDomain(known: readonly string[], isValid: (name: string) => boolean): Domain {
   return {
     all: '*',

@@ -8,7 +8,7 @@ export interface Packet {
   readonly dst: Ip;
   /** Makes the packet stand for all sources from `src` to this address. A rule for only some of them may match or not. */
   readonly srcLast?: Ip;
-  /** The same for the destinations from `dst` on. */
+  /** Makes the packet stand for all destinations from `dst` to this address, like `srcLast`. */
   readonly dstLast?: Ip;
   readonly in: string | null;
   readonly out: string | null;
@@ -35,7 +35,7 @@ export interface RoutedPacket extends Packet {
 /** Whether something matches; null if that cannot be told. */
 type Match = boolean | null;
 
-/** The tools print a number on a host without /etc/protocols. */
+/** The spellings of each protocol. The tools print a number on a host without /etc/protocols. */
 const PROTOCOL_NAMES: Readonly<Record<Packet['protocol'], readonly string[]>> = {
   icmp: ['icmp', '1'],
   tcp: ['tcp', '6'],
@@ -119,7 +119,10 @@ function hasState(value: string, { state, originalDst, isMasqueraded }: Packet):
   return /^(new|established|related|invalid|untracked)$/.test(value) ? value === state : null;
 }
 
-/** A test is certain if it needs a bit that is known not to be set, or exactly the bits that are known to be set. */
+/**
+ * Whether the packet has a mark. A test is certain if it needs a bit that is known not to be set, or exactly the
+ * bits that are known to be set.
+ */
 function hasMark(value: string, { mark, unsetMark = 0 }: Packet): Match {
   const [bits = 0, mask] = value.split('/').map(Number);
   if ((bits & unsetMark) !== 0) return false;

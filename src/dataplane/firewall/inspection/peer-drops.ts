@@ -14,7 +14,7 @@ import { includesAddress, type Packet } from './packet-match.ts';
 
 /** The hooks that forwarded packets pass. */
 export const FORWARDING_HOOKS: readonly Hook[] = ['prerouting', 'forward', 'postrouting'];
-/** Stand for the ports that no rule names. With two, a rule for one range hides no later drop. */
+/** The sample ports, which no rule is expected to name. With two, a rule for one range hides no later drop. */
 const UNNAMED_PORTS: readonly number[] = [9, 49_151];
 /** The most containers of a subnet that are tried as its sample. */
 const CONTAINERS_MAX = 8;
@@ -27,7 +27,10 @@ export type Sample = Omit<Packet, 'protocol' | 'port'>;
 export type Crossing = Omit<Sample, 'state'>;
 
 export interface ScopedDrop extends Drop {
-  /** `all` is a fault. The others are meant: the rule drops only pings, or names a peer's subnet. */
+  /**
+   * Which packets are dropped. `all` is a fault. The others are deliberate: the rule drops only pings, or
+   * names a peer's subnet.
+   */
   readonly scope: 'all' | 'pings' | 'peer';
 }
 
@@ -83,7 +86,9 @@ export function blockingRules(rules: Ruleset, hooks: readonly Hook[], sample: Sa
     .map(({ rule }) => rule);
 }
 
-/** The drops of one peer's packets in both directions. A rule for a single container makes the next ones the sample. */
+/**
+ * The drops of one peer's packets in both directions. If a rule names a sample container, the next addresses are tried.
+ */
 export function crossingDrops(
   rules: Ruleset,
   crossing: Crossing,
@@ -119,7 +124,10 @@ export function peerDrops(
   return [...drops, ...dropsBehindPeerRules(rules, first)];
 }
 
-/** The policies and other drops without an address that the rules for peers stand before. None of those has our own subnet. */
+/**
+ * The policies and other drops without an address that come after the rules for peers. The sample uses this host's own
+ * subnet, which no rule for a peer names.
+ */
 function dropsBehindPeerRules(rules: Ruleset, crossing: Crossing): readonly ScopedDrop[] {
   return crossingDrops(rules, { ...crossing, dst: crossing.src }, ['new']).filter(
     (drop) => drop.scope === 'all' && !tests(drop, 'src') && !tests(drop, 'dst'),
@@ -131,7 +139,7 @@ export function isSingledOut(drops: readonly ScopedDrop[]): boolean {
   return drops.some(({ scope }) => scope === 'peer');
 }
 
-/** The advisory warnings for the drops that are meant. A rule that is a fault for other packets gets none. */
+/** The advisory warnings for deliberate drops. A rule that is a fault for other packets gets none. */
 export function deliberateDrops(drops: readonly ScopedDrop[]): readonly Problem[] {
   const certain = drops.filter(({ isCertain }) => isCertain);
   return [...groupBy(certain, ({ rule }) => rule)]

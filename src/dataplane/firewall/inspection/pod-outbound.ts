@@ -14,11 +14,14 @@ import { firewalldChains, rangeSteps } from './firewalld-steps.ts';
 import type { Packet } from './packet-match.ts';
 import { ACCEPTED_MARKS, anyPodIn, EXTERNAL_HOST } from './samples.ts';
 
-/** The sample connection is HTTPS, because firewalls such as ufw pass pings and nothing else. */
+/** The ports of the sample connection. It is HTTPS, because firewalls such as ufw pass pings and nothing else. */
 const SERVER_PORT = 443;
 const CLIENT_PORT = 49_152;
 
-/** One problem for each base chain that drops. `exit` is the interface that leads to the internet. */
+/**
+ * The problems of rules that drop the pods' outbound connections, one for each base chain. `exit` is the
+ * interface that leads to the internet.
+ */
 export function podOutboundDrops(
   rules: Ruleset,
   config: FirewallConfig,
@@ -74,7 +77,10 @@ function replyTo(request: Packet): Packet {
   };
 }
 
-/** Returns each rule once, although the host's default variant of iptables is read twice. */
+/**
+ * The rules that certainly drop a forwarded packet. Each is listed once, although the default variant of
+ * iptables is read twice.
+ */
 function certainDrops(rules: Ruleset, packet: Packet): readonly Drop[] {
   const drops = findDrops(rules, ['forward'], packet).filter(({ isCertain }) => isCertain);
   return drops.filter((drop) => drop === drops.find(({ rule }) => rule === drop.rule));

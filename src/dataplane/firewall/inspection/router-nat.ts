@@ -22,7 +22,10 @@ export function isRouterNat(rule: SourceNat, lans: readonly string[]): boolean {
   return namesInterfaces('in') || (namesInterfaces('out') && destinations.length === 0);
 }
 
-/** False for a test of interfaces that every LAN passes, such as `oifname != "lo"` or `oifname "*"`. */
+/**
+ * Whether a test of interfaces selects some LANs. False for one that every LAN passes, such as `oifname !=
+ * "lo"` or `oifname "*"`.
+ */
 function tellsLansApart({ values, isNegated }: Condition, lans: readonly string[]): boolean {
   const named = lans.filter((lan) => values?.some((value) => namesInterface(value, lan)));
   return isNegated ? named.length > 0 : named.length < lans.length || lans.length < 2;

@@ -24,7 +24,10 @@ export const BASELINE_ENTRIES_MAX = 4_096;
 const LAN_KINDS = [null, 'bond', 'dsa', 'ipoib', 'ipvlan', 'macsec', 'macvlan', 'team', 'vlan'];
 /** Matches the names that Docker gives its bridges by default, and those of named networks. */
 const DOCKER_BRIDGE = /^(?:docker0|tsfl0|docker_gwbridge|br-[0-9a-f]{12}|tsfl-[0-9a-f]{10})$/;
-/** A rule with only these conditions opens all that it matches, even after an exemption such as that of IPsec. */
+/**
+ * The conditions of a plain NAT rule, which opens all that it matches, even after an exemption such as that of
+ * IPsec.
+ */
 const PLAIN_FORMS = ['src', 'dst', '!dst', 'out'];
 const KEY_CHARS_MAX = 512;
 
@@ -83,7 +86,10 @@ export function withRoles(
   return { ...baseline, interfaces: [...interfaces].slice(0, BASELINE_ENTRIES_MAX).sort() };
 }
 
-/** `dockerBridges` has the bridges that Docker is known to have, or is null if Docker keeps no rules in iptables. */
+/**
+ * Sorts this host's interfaces into the zones of the routing filter. `dockerBridges` has the bridges that Docker is
+ * known to have, or is null if Docker keeps no rules in iptables.
+ */
 export function routingZones(
   family: Family,
   { links, addresses }: HostInterfaces,
@@ -204,7 +210,10 @@ function laterNat(present: KernelRules, { rules, sourceNat }: Baseline): readonl
   });
 }
 
-/** Docker's rules are left out here and in `gatewayAccepts`, because it leaves them behind. */
+/**
+ * The source NAT that may be a gateway's. Docker's rules are left out here and in `gatewayAccepts`, because
+ * Docker leaves them behind.
+ */
 function gatewayNat({ sourceNat }: KernelRules): readonly SourceNat[] {
   return sourceNat.rules.filter(({ action, runtime }) => action.kind === 'snat' && runtime !== 'docker');
 }
@@ -214,7 +223,7 @@ function gatewayAccepts({ tables }: KernelRules): readonly ForeignRule[] {
   return rules.filter((rule) => rule.action.kind === 'accept' && !namesDockerBridge(rule));
 }
 
-/** These are the rules that version 1.0 recognised, which had no ranges of addresses. */
+/** Whether a rule has one of the plain forms that version 1.0 recognised, which had no ranges of addresses. */
 function isPlain(rule: SourceNat): boolean {
   return isPlainRule(rule, PLAIN_FORMS) && !rule.text.includes(' -m iprange ');
 }

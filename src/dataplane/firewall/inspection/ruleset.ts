@@ -6,7 +6,10 @@ import type { Ruleset } from './evaluator.ts';
 const QUOTE_CHARS_MAX = 120;
 const NAMED_TABLES_MAX = 8;
 
-/** `saved` has the output of each variant of iptables-save. For `nativeTables`, nft's listing is enough. */
+/**
+ * Parses nft's `listing` and `saved`, the output of each variant of iptables-save. For `nativeTables`, nft's
+ * listing is enough.
+ */
 export function parseRuleset(
   listing: string,
   saved: readonly string[],

@@ -89,7 +89,7 @@ export function parseRange(text: string, family: Family): Range | null {
   return { first: ipToBigInt(first), last: ipToBigInt(last) };
 }
 
-/** A range that is a prefix is written as one, as in the rule that names it. */
+/** Formats a range for nft. One that is a prefix is written as a prefix, as in the rule that names it. */
 function formatRange({ first, last }: Range, family: Family): string {
   const from = ipFromBigInt(family, first);
   const to = ipFromBigInt(family, last);

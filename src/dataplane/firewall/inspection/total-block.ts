@@ -10,7 +10,7 @@ import { type Drop, findDrops, type Ruleset, undecidedRules } from './evaluator.
 import { type Packet, parsePorts } from './packet-match.ts';
 import { FORWARDING_HOOKS, type ScopedDrop } from './peer-drops.ts';
 
-/** Stands for the ports that Linux gives to clients. */
+/** The client's port in sample packets, which stands for the ports that Linux gives to clients. */
 const CLIENT_PORT = 49_151;
 const PORT_MAX = 65_535;
 /** The most connections that one search tries. Each costs a few passes over the rules. Beyond it, nothing is reported. */

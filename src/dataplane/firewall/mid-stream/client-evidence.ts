@@ -26,8 +26,9 @@ export interface MidStreamPacket {
 export type Side = 'sender' | 'recipient';
 
 /**
- * `connected`: it has the connection, and does not listen on its port. That is a client, or a server that has closed its
- * listening socket. `absent`: it has no such socket. `unseen`: its sockets cannot be read, as on another machine.
+ * What the sockets show of one end. `connected`: it has the connection, and does not listen on its port. That is a
+ * client, or a server that has closed its listening socket. `absent`: it has no such socket. `unseen`: its sockets
+ * cannot be read, as on another machine.
  */
 type EndState = 'listening' | 'connected' | 'absent' | 'unseen';
 
@@ -70,7 +71,10 @@ export function neededEntry(
   return client !== null && isFromClient(packet, sockets) ? packet : null;
 }
 
-/** The client's direction, if the rules have taken the server for the client. */
+/**
+ * The client's direction if the rules have taken the server for the client, so that the entry has to be
+ * replaced; otherwise null.
+ */
 function correction(entry: ConntrackEntry, fromClient: Tuple | null): Tuple | null {
   if (fromClient === null || isTranslated(entry)) return null;
   const { src, srcPort } = entry.original;
@@ -80,8 +84,8 @@ function correction(entry: ConntrackEntry, fromClient: Tuple | null): Tuple | nu
 }
 
 /**
- * The local end of a connection to another host, if it does not listen. Should it be a server after all, then the other host
- * takes its own end for the client, and still drops a forbidden connection.
+ * Takes the local end of a connection to another host for the client, if it does not listen. Should it be a server
+ * after all, then the other host takes its own end for the client, and still drops a forbidden connection.
  */
 function presumedClient(packet: Tuple, sockets: SocketsByAddress): Side | null {
   const sender = senderState(packet, sockets);

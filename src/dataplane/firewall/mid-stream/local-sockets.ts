@@ -25,7 +25,7 @@ export class LocalSockets {
     this.#kernel = kernel;
   }
 
-  /** Until this is called, only the host's own sockets are read. */
+  /** Adds the containers of a runtime. Until this is called, only the host's own sockets are read. */
   includeContainersOf(engine: Engine): void {
     this.#engine = engine;
   }

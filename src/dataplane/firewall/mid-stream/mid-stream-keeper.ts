@@ -1,9 +1,11 @@
 /**
- * Checks the packets that the rules of rules/common/mid-stream.ts have recorded against the sockets of this host, and gives
- * their connections a conntrack entry in the client's direction. A permitted connection then goes on with its next
- * retransmission, and the ordinary rules drop a forbidden connection whose server was taken for the client.
+ * Resumes the TCP connections that conntrack has lost, as after a flush of the firewall. The rules of
+ * rules/common/mid-stream.ts record the packets from the middle of such connections. This class finds each one's client
+ * in this host's sockets, and writes a conntrack entry in the client's direction. A permitted connection then goes on
+ * with its next retransmission, and the ordinary rules drop a forbidden one whose server was taken for the client.
  *
- * The records are polled. Logging the packets would be quicker, but a kernel without nflog would refuse the whole table.
+ * The records are polled. Logging the packets would be quicker, but a kernel without nflog would refuse the whole
+ * table.
  */
 import { setImmediate } from 'node:timers/promises';
 import { CpuBudget } from '../../../lib/async/cpu-budget.ts';
@@ -32,18 +34,21 @@ type RecordedPacket = Omit<MidStreamPacket, 'opener'>;
 
 const POLL_MS = 1_000;
 const RETRY_MS = 5_000;
-/** The kernel's clock for expiry is coarse, so each poll also takes the records from just before the last poll. */
+/** How far each poll overlaps the last one, because the kernel's clock for expiry is coarse. */
 const OVERLAP_MS = 50;
-/** A new entry outlasts TCP's longest pause between retransmissions. Its first packet gives it the usual timeout. */
+/**
+ * The timeout of a new entry, which outlasts TCP's longest pause between retransmissions. Its first packet gives it
+ * the usual timeout.
+ */
 const ENTRY_SECONDS = 300;
 const POLICY_TABLE: TableName = 'tsflannel-policy';
-/** A port takes a whole register in the key of a set. */
+/** The width of a port in the key of a set, where it takes a whole register. */
 const PORT_BYTES = 4;
 
 export class MidStreamKeeper {
   readonly #options: MidStreamKeeperOptions;
   readonly #worker: Worker;
-  /** A container can send stray segments for as long as it likes, so the CPU time for checking them is limited. */
+  /** Limits the CPU time for the checks, because a container can send stray segments for as long as it likes. */
   readonly #budget = new CpuBudget({ share: 0.05, burstMs: 500 });
   #checkedUntilMs = Number.NEGATIVE_INFINITY;
 

@@ -40,7 +40,7 @@ export interface FirewallFamily {
   readonly clearTextPeers?: readonly Ip[];
   /** The named networks. Left out in IPv6, and in a cluster that has none. */
   readonly named?: FirewallNetworks;
-  /** Left out in a cluster that uses no relays, and in the family that relays do not use. */
+  /** The relay settings. Left out in a cluster that uses no relays, and in the family that relays do not use. */
   readonly relay?: FirewallRelay;
   /** The tunnel for forwarded ports. Left out in IPv6, and on a host that has none. */
   readonly transit?: FirewallTransit;
@@ -245,9 +245,9 @@ export interface FirewallConfig {
   readonly fastPath?: boolean;
   /** The bridges of other programs, such as those of virtual machines. The firewall fills them in. */
   readonly foreignBridges?: readonly string[];
-  /** The firewall fills this in. */
+  /** The bridges that have only this host's containers. The firewall fills them in. */
   readonly localBridges?: LocalBridges;
-  /** The firewall fills this in if a network has `--egress internet`. */
+  /** The networks and resolvers around this host. The firewall fills them in if a network has `--egress internet`. */
   readonly environment?: NetworkEnvironment;
 }
 

@@ -22,7 +22,10 @@ import { isNetworkBridge } from './networks/bridge-filter.ts';
 
 export const ROUTING_TABLE = 'tsflannel-routing';
 
-/** `checked` is the configuration whose senders the main table checks; null after `down`. */
+/**
+ * The table of the routing filter. `checked` is the configuration whose senders the main table checks; null
+ * after `down`.
+ */
 export function routingTable(f: Family, zones: RoutingZones, checked: FirewallConfig | null): Table {
   const { ip } = FAMILY_WORDS[f];
   const lans = lanMatches(zones.lans, NFT_NAMES);
@@ -53,8 +56,8 @@ export function routingTable(f: Family, zones: RoutingZones, checked: FirewallCo
 const NFT_NAMES = { exact: nftName, prefix: (start: string): string => `"${start}*"` };
 
 /**
- * A Docker that is installed while no agent runs finds forwarding on, and so sets no policy. Named networks
- * are left to their own table.
+ * The names that match Docker's present and later bridges. A Docker that is installed while no agent runs
+ * finds forwarding on, and so sets no policy. Named networks are left to their own table.
  */
 function dockerBridges({ dockerBridges: bridges, lans, guests }: RoutingZones): readonly string[] {
   if (bridges === null) return [];
@@ -76,7 +79,7 @@ function clusterMatches(f: Family, config: FirewallConfig): readonly string[] {
   const senders = [...subnets, ...(family.allowedSources ?? [])];
   const parts = [family.network, ...formerSubnets(config, family)];
   return [
-    // The ingress filter has dropped those of external hosts.
+    // The ingress filter has dropped the connections of external hosts.
     ...subnets.map((subnet) => `${ip} daddr ${subnet}`),
     ...senders.flatMap((from) => parts.map((to) => `${ip} saddr ${from} ${ip} daddr ${to}`)),
   ];

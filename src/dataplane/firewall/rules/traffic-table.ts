@@ -33,12 +33,12 @@ import { type FirewallConfig, type FirewallFamily, familyOf } from './config.ts'
 import { type PeerCounter, slotCounters } from './networks/isolation-sets.ts';
 
 /**
- * The counters have a table of their own, in family ip or ip6: our main table is replaced whole when a rule changes, and
- * the counts would be lost.
+ * The table of the counters, in family ip or ip6. They need their own, because the main table is replaced whole when a
+ * rule changes, and the counts would be lost.
  */
 export const TRAFFIC_TABLE = 'tsflannel-traffic';
 
-/** Room for the largest cluster while each host has a draining subnet too. */
+/** The size of the sets that packets fill: room for the largest cluster while each host has a draining subnet too. */
 const BUSY_SUBNETS_MAX = 8_192;
 /** A counter expires this long after its last packet, which is later than its peer stops being busy. */
 const COUNTER_TIMEOUT = 'timeout 15s';
@@ -97,7 +97,10 @@ export function peerCounters(
   return named === undefined ? forSubnets : [...forSubnets, ...slotCounters(named, counted)];
 }
 
-/** For a /24, nft would load three bytes, which the kernel does in two function calls; it loads and masks four inline. */
+/**
+ * Matches a destination outside the subnet. For a /24, nft would load three bytes, which the kernel does in two
+ * function calls; it loads and masks four inline.
+ */
 function notTo(subnet: Cidr): string {
   const family = cidrFamily(subnet);
   return family === 4 && cidrLength(subnet) === 24
@@ -121,7 +124,10 @@ const subnetCounters = cachedPer((counted: readonly Cidr[], network: Cidr): read
   });
 });
 
-/** Probes and their replies are not counted. Users' TCP and UDP packets are, even with the DSCP of a probe. */
+/**
+ * The rules that keep probes and their replies from being counted. Users' TCP and UDP packets count even with
+ * a probe's DSCP.
+ */
 function skipProbes(
   { hasProbes, hasAgentProbes }: FirewallConfig,
   family: FirewallFamily,

@@ -12,9 +12,12 @@ import { DOCKER_BRIDGES } from '../../../../runtime/names.ts';
 import type { FirewallConfig } from '../config.ts';
 import { isNetworkBridge } from '../networks/bridge-filter.ts';
 
-/** The bridges of Docker's and Podman's networks, unless a user has named them. */
+/** Matches the bridges of Docker's and Podman's networks, unless a user has named them. */
 const RUNTIME_BRIDGE = /^(br-[0-9a-f]{12}|podman\d+)$/;
-/** A frame for such a device on top of a bridge passes prerouting only once, as the bridge's. */
+/**
+ * The kinds of device that can sit on top of a bridge. A frame for one passes prerouting only once, as the
+ * bridge's.
+ */
 const STACKED = '{ "ipvlan", "macvlan", "vlan" }';
 
 /** The bridges that hold no containers of tsflannel or of this host's runtime, in order. */
@@ -40,18 +43,19 @@ export function isContainerBridge({ families, engine }: FirewallConfig, name: st
 export interface Exemption {
   readonly sets: readonly NamedSet[];
   readonly chains: readonly Chain[];
-  /** For prerouting, in front of the checks that are put off. */
+  /** The rules for prerouting, in front of the checks that are put off. */
   readonly prerouting: readonly string[];
-  /** For the start of the chains at input and forward. */
+  /** The rules for the start of the chains at input and forward. */
   readonly routed: readonly string[];
   /** The matches for a bridged frame at postrouting. */
   readonly matches: readonly string[];
-  /** For the start of each chain at postrouting. */
+  /** The rules for the start of each chain at postrouting. */
   readonly postrouting: readonly string[];
 }
 
 /**
- * `checks` are the rules for `sources` that are put off; those that accept a packet pass it on. Needs the set `tsf-members`.
+ * The parts of a table that let bridged frames pass. `checks` are the rules for `sources` that are put off; those that
+ * accept a packet pass it on. Needs the set `tsf-members`.
  */
 export function exemptBridged(
   { foreignBridges = [] }: FirewallConfig,
@@ -82,7 +86,7 @@ export function exemptBridged(
     matches,
     postrouting: [
       ...matches.map((match) => `${match} accept`),
-      // This one was routed, and is unchecked.
+      // A packet that matches here was routed, and its source is unchecked.
       ...sources.map((source) => `${ip} saddr ${source} ${staysOnBridge} drop`),
     ],
   };

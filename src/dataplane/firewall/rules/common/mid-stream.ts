@@ -23,7 +23,7 @@ import {
 } from '../../../../linux/firewall/nft/nft-description.ts';
 import { expiringSet, FAMILY_WORDS } from '../../../../linux/firewall/nft/nft-text.ts';
 
-/** By default, Linux chooses the ports of clients from here on. */
+/** The lowest port that Linux gives to clients by default. */
 export const CLIENT_PORT_MIN = 32_768;
 const USUAL_PORTS = `tcp sport >= ${CLIENT_PORT_MIN} tcp dport < ${CLIENT_PORT_MIN}`;
 

@@ -2,7 +2,10 @@
 import { type Chain, type NamedSet, regularChain } from '../../../../linux/firewall/nft/nft-description.ts';
 import { expiringSet, IPV4_TCP } from '../../../../linux/firewall/nft/nft-text.ts';
 
-/** The kernel limits the rate of ICMP errors, but not of resets. */
+/**
+ * The chain that refuses a connection. TCP gets a reset, because the kernel limits the rate of ICMP errors,
+ * but not of resets.
+ */
 export const REFUSE_CHAIN: Chain = regularChain('tsf-refuse', [
   'meta l4proto tcp reject with tcp reset',
   'reject',
@@ -23,8 +26,9 @@ export const RETRY_SETS: readonly NamedSet[] = [
 ];
 
 /**
- * A server may have stopped listening before this host has learnt of it. Its reset ends the conntrack entry. If the client does not
- * get the reset, it repeats its SYN, and a server is chosen again.
+ * The chain that drops a server's first resets to a new connection, because the server may have stopped listening
+ * before this host has learnt of it. The reset still ends the conntrack entry, so the client repeats its SYN, and a
+ * server is chosen again.
  */
 export const RETRY_CHAIN: Chain = regularChain('tsf-retry', [
   'ip daddr . tcp dport != @tsf-refused add @tsf-refused { ip daddr . tcp dport } add @tsf-retrying { ip daddr . tcp dport }',

@@ -24,7 +24,7 @@ export type Field =
 /** Holds if the field has any of the values, or, if negated, none. */
 export interface Condition {
   readonly field: Field;
-  /** Null if the rule does not list them, as with a named set. */
+  /** The values; null if the rule does not list them, as with a named set. */
   readonly values: readonly string[] | null;
   readonly isNegated: boolean;
 }
@@ -33,9 +33,9 @@ export type Action =
   /** `unknown`: something outside the listing decides, such as a named map or a program behind a queue. */
   | { readonly kind: 'accept' | 'drop' | 'return' | 'continue' | 'unknown' }
   | { readonly kind: 'jump' | 'goto'; readonly chain: string }
-  /** A masquerade takes the address of the outgoing interface. */
+  /** Source NAT. A masquerade takes the address of the outgoing interface. */
   | { readonly kind: 'snat'; readonly isMasquerade: boolean }
-  /** `ip` is null unless the rule names a single address. `port` is null if the port stays. */
+  /** Destination NAT. `ip` is null unless the rule names a single address. `port` is null if the port stays. */
   | { readonly kind: 'dnat'; readonly ip: Ip | null; readonly port: number | null };
 
 export interface ForeignRule {

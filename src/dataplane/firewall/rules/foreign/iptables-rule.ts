@@ -33,7 +33,7 @@ const FIELDS: Readonly<Record<string, Field>> = {
 /** The part of a native rule that native-rule.ts has left in nft's spelling, and the target after it. */
 const NATIVE_PART = /^([^"]*) -m nft --nft ("(?:[^"\\]|\\.)*")(.*)$/;
 
-/** A native rule with several branches gets an unknown condition. */
+/** Parses a line into one rule. A native rule with several branches gets an unknown condition. */
 export function parseIptablesRule(text: string): ForeignRule {
   const [first, second] = parseIptablesBranches(text);
   return first !== undefined && second === undefined ? first : parseOptions(text);

@@ -33,11 +33,11 @@ export interface VariantTables {
   readonly tool: string;
   readonly filter: ChainTable;
   readonly raw: ChainTable;
-  /** Written only with `--flannel-rules`. */
+  /** The table `nat`, which the agent writes only with `--flannel-rules`. */
   readonly nat: ChainTable;
   /** The tables that iptables-nft does not list, because nft has written rules there that it cannot express. */
   readonly unreadable?: readonly string[];
-  /** Those of them that are the administrator's native tables, and get none of our rules. */
+  /** The unreadable tables that are the administrator's native ones, and get none of tsflannel's rules. */
   readonly nativeTables?: readonly string[];
   /** The tables to which nft has added base chains, which iptables does not list. */
   readonly withNativeHooks?: readonly string[];

@@ -31,7 +31,7 @@ const FIELDS: readonly (readonly [key: RegExp, field: Field])[] = [
 
 const ETHER_TYPES: Readonly<Record<string, string>> = { ip: 'ipv4', ip6: 'ipv6' };
 const PROTOCOLS = ['tcp', 'udp', 'udplite', 'sctp', 'dccp', 'esp', 'ah', 'igmp', 'icmp', 'icmpv6'];
-/** A string and a list in braces each count as one word. */
+/** A word of a rule. A string and a list in braces each count as one. */
 const WORD = String.raw`(?:"[^"]*"|\{[^}]*\}|\S+)`;
 /** Words that give the next key another meaning, as in `ct reply ip saddr`. */
 const QUALIFIER = String.raw`(?:ct original|ct reply|ipsec \w+(?: spnum \d+)?|vxlan|geneve|gre|gretap)`;
@@ -55,7 +55,7 @@ const NEUTRAL: readonly RegExp[] = [
 ];
 const ACTION =
   /^(accept|drop|reject|return|continue|jump|goto|queue|synproxy|dnat|redirect|snat|masquerade)$/;
-/** After these words, `dnat`, `snat` and `redirect` are values. */
+/** The words after which `dnat`, `snat` and `redirect` are values, and not actions. */
 const BEFORE_VALUE = /^(status|type|[!=&|/.]+)$/;
 
 /** Returns one rule, or one for each entry of an inline verdict map or set of concatenations. */
@@ -156,7 +156,10 @@ function fieldOf(key: string): Field {
   return FIELDS.find(([pattern]) => pattern.test(key))?.[1] ?? 'unknown';
 }
 
-/** A key such as `ip6 saddr` or `tcp dport` requires its header, even where the comparison is negated. */
+/**
+ * The conditions that a key implies: `ip6 saddr` or `tcp dport` requires its header, even where the
+ * comparison is negated.
+ */
 function headerConditions(key: string): readonly Condition[] {
   const [header = ''] = key.replace(/^ct original /, '').split(' ');
   if (header === 'ip') return [{ field: 'family', values: ['ipv4'], isNegated: false }];

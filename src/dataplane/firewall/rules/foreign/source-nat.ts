@@ -17,7 +17,7 @@ export interface SourceNat extends ForeignRule {
 /** The source NAT of one address family. */
 export interface HostSourceNat {
   readonly rules: readonly SourceNat[];
-  /** False if the host may have further rules, which could not be read. */
+  /** Whether all rules were read. If not, the host may have further ones. */
   readonly isComplete: boolean;
 }
 

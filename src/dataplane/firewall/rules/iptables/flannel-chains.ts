@@ -86,7 +86,10 @@ function masqueradeRules({ randomFully }: FirewallConfig, family: FirewallFamily
   ];
 }
 
-/** Rules without flanneld's comment are the administrator's, and stay. */
+/**
+ * The input for iptables-restore that repairs one chain. Rules without flanneld's comment are the
+ * administrator's, and stay.
+ */
 function repairChain(
   found: ChainTable,
   { table, parent, chain, comment }: Place,

@@ -30,7 +30,7 @@ import { type RoutingRules, repairRouting } from './routing-filter.ts';
 /** The name of our chain in the `filter` table of iptables and ip6tables. */
 export const FORWARD_CHAIN = 'TSFLANNEL-FORWARD';
 
-/** Docker creates these chains at its start, the second since version 28, and never removes them. */
+/** The chains that Docker creates at its start, the second since version 28. It never removes them. */
 const DOCKER_CHAINS = ['DOCKER', 'DOCKER-FORWARD'];
 
 const USER_JUMP = `FORWARD -j ${DOCKER_USER}`;
@@ -85,7 +85,10 @@ export function forwardChainRules(
   ].map((rule) => `-A ${FORWARD_CHAIN} ${rule}`);
 }
 
-/** TSFLANNEL-PODS has the same accepts for the subnets with `pods`. Null on a host without pods. */
+/**
+ * The chain TSFLANNEL-PODS, which has the accepts of TSFLANNEL-FORWARD for the subnets with `pods`. Null on a
+ * host without pods.
+ */
 export function podChain(
   family: FirewallFamily,
   former: readonly Cidr[],

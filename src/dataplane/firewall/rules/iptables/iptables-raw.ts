@@ -39,7 +39,7 @@ const DOCKER_DROP = /^-A \S+ -d (\S+) ! -i \S+ (?:-p .*)?-j DROP$/;
 const DOCKER_ACCEPT = /^-A \S+ -d (\S+) -i \S+ (?:-p .*)?-j ACCEPT$/;
 /** The bridges whose containers may have addresses outside the container network, as patterns. */
 const LOCAL_BRIDGES: readonly string[] = ['docker0', 'br-*', NETWORK_DEVICE, `${BRIDGE_PREFIX}*`];
-/** With fewer of Docker's rules, the tunnel shortcut would cost a packet more than it saves. */
+/** The fewest of Docker's rules for which the tunnel shortcut saves a packet more than it costs. */
 const TUNNEL_SHORTCUT_RULES_MIN = 5;
 
 /**
@@ -52,7 +52,10 @@ export interface RawRules {
   /** The addresses for which PREROUTING begins with a jump to our chain. The host's own packets are spared the jump. */
   readonly destinations: readonly Cidr[];
   readonly rules: readonly string[];
-  /** Null on a host where Docker may write drops for other addresses of the network than this host's. */
+  /**
+   * The shortcut past Docker's rules; null on a host where Docker may write drops for other addresses of the
+   * network than this host's.
+   */
   readonly shortcut: Shortcut | null;
 }
 
@@ -190,7 +193,10 @@ function jumpFor(destination: Cidr): string {
   return `-A ${PREROUTING} -d ${destination} -j ${RAW_CHAIN}`;
 }
 
-/** Includes the one jump for all packets of version 0.2.0. Versions since 0.3.0 remove the shortcut, because they test the same. */
+/**
+ * Whether a rule jumps to TSFLANNEL-RAW. That includes version 0.2.0's one jump for all packets. Versions since 0.3.0
+ * use the same test, and so remove the shortcut.
+ */
 function isOurJump(rule: string): boolean {
   return rule.endsWith(` -j ${RAW_CHAIN}`);
 }

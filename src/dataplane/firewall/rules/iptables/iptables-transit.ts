@@ -42,7 +42,10 @@ function fillChain(table: ChainTable, chain: string, bodies: readonly string[]):
   return fill(table, chain, rules);
 }
 
-/** As for a published port, bans in DOCKER-USER and the isolation of internal networks count, and a final REJECT in FORWARD does not. */
+/**
+ * The lines that put the jump to TSFLANNEL-PORTS right after Docker's jumps. As for a published port, bans in
+ * DOCKER-USER and the isolation of internal networks then apply, and a final REJECT in FORWARD does not.
+ */
 function jumpAfterDocker(table: ChainTable): readonly string[] {
   const jump = `-A FORWARD -j ${FORWARD_CHAIN}`;
   const isDockers = (rule: string): boolean => rule.includes(' -j DOCKER');

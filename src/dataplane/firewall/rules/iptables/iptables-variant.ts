@@ -2,7 +2,7 @@
 import type { ChainTable } from '../../../../linux/firewall/iptables/iptables-text.ts';
 import { hasDockerRules } from './iptables-filter.ts';
 
-/** The kubelet creates this chain with its node's default variant. */
+/** The chain that the kubelet creates with its node's default variant. */
 export const KUBELET_CHAIN = 'KUBE-KUBELET-CANARY';
 
 /** The first variant whose `filter` table has Docker's chains, or else the kubelet's, or else the first variant. */

@@ -16,7 +16,7 @@ import { type Condition, type ForeignRule, namesInterface } from '../foreign/for
 import { parseIptablesRule } from '../foreign/iptables-rule.ts';
 
 export const POD_CHAIN = 'TSFLANNEL-PODS';
-/** See pod-detour.ts. */
+/** The chain that leads pods past general drops in DOCKER-USER. See pod-detour.ts. */
 export const DETOUR_CHAIN = 'TSFLANNEL-PODS-USER';
 /** The iptables chain that Docker reserves for the rules of other programs, and runs before its own rules. */
 export const DOCKER_USER = 'DOCKER-USER';
@@ -57,7 +57,10 @@ export function repairPodChain(table: ChainTable, pods: PodChain | null): readon
   return [...fill(table, POD_CHAIN, pods.rules), ...(isInPlace ? [] : [...deletions, ...insertions])];
 }
 
-/** Members and allowed sources do not take the detour, so they need a second jump before a final drop in DOCKER-USER. */
+/**
+ * The place of a second jump, before a final drop in DOCKER-USER. Members and allowed sources need it, because they do
+ * not take the detour.
+ */
 function placeAfterDetour(table: ChainTable, pods: Pods): readonly Place[] {
   const detour = parseChain(table, DOCKER_USER).findIndex(isDetour);
   if (detour < 0 || !hasFinalDrop(table, pods, DOCKER_USER)) return [];

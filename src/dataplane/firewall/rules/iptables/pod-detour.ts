@@ -24,7 +24,10 @@ import {
 } from './pod-chain.ts';
 import { leadsToGeneralDrop, rulesBetweenPods, type UserRule, visitKey } from './pod-filters.ts';
 
-/** A copy that refers to a set keeps the set's owner from destroying it, so sets are copied only under a final drop. */
+/**
+ * Matches a rule that uses an ipset. A copy that refers to a set keeps the set's owner from destroying it, so sets are
+ * copied only under a final drop.
+ */
 const USES_SET = / --(match|add|del|map)-set /;
 const SET_TARGET = / -j SET /;
 const TARGET = /-[jg] \S+$/;
@@ -69,7 +72,7 @@ export function repairPodRules(table: ChainTable, pods: PodChain | null): readon
   return [...repairCopies(table, detour.chains), ...move, ...repairPodChain(afterChanges(table, move), pods)];
 }
 
-/** Null if pods meet no general drop. */
+/** Plans the detour; null if pods meet no general drop. */
 export function planDetour(table: ChainTable, pods: Pods): Detour | null {
   const rules = rulesBetweenPods(table, pods, DOCKER_USER);
   const [drop, ...laterDrops] = rules.filter((rule) => leadsToGeneralDrop(table, pods, rule));
@@ -99,7 +102,7 @@ function copyChains(table: ChainTable, pods: Pods, first: readonly UserRule[]): 
   const chains = new Map<string, readonly Copy[]>();
   const names = new Map<string, string | null>();
 
-  /** The name of the copy; null if nothing in the chain concerns pods. */
+  /** Copies a chain, and returns the name of the copy; null if nothing in the chain concerns pods. */
   function copyChain(chain: string, caller: UserRule): string | null {
     const key = visitKey(chain, caller);
     const known = names.get(key);

@@ -30,7 +30,7 @@ import {
 const PUBLISHED_PORT = /( !)? --(ctorigdstport|ctdir) \S+/g;
 /** The rate limit of a logging rule, which selects no sender. */
 const LOG_LIMIT = / --limit(-burst)? \S+(?=.* -j (NF)?LOG)/g;
-/** Only the cluster's traffic uses the tunnels. */
+/** Matches the tunnel devices, which only the cluster's traffic uses. */
 const TUNNEL = /^flannel/;
 const SELECTING_FIELDS: readonly Field[] = ['src', 'dst', 'mark', 'connectionMark', 'sender'];
 
@@ -87,7 +87,7 @@ export function rulesBetweenPods(
   return found;
 }
 
-/** Jumps with the same key get the same result from `rulesBetweenPods`. */
+/** A key for a jump to a chain. Jumps with the same key get the same result from `rulesBetweenPods`. */
 export function visitKey(chain: string, jump: UserRule): string {
   const { isForPods, endsDockerUser, isSkipped, hasInterface, takesAllNew, podList } = jump;
   return [chain, isForPods, endsDockerUser, isSkipped, hasInterface, takesAllNew, podList].join();
@@ -205,7 +205,7 @@ function mayNamePods({ field, values }: Condition, { ranges, bridges }: Pods): b
   }
 }
 
-/** `value` is a prefix, an address, or two addresses with a dash. */
+/** Whether `value` may overlap the range. It is a prefix, an address, or two addresses with a dash. */
 function mayOverlap(value: string, range: Cidr): boolean {
   const prefix = parseCidr(value);
   if (prefix !== undefined) return cidrsOverlap(range, prefix);

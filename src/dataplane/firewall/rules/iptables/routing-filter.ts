@@ -20,7 +20,7 @@ export const ROUTING_CHAIN = 'TSFLANNEL-ROUTING';
 /** The chain for packets that come from a LAN. */
 export const FROM_LAN_CHAIN = 'TSFLANNEL-FROM-LAN';
 
-/** Docker names a network's bridge `br-` and twelve hex digits. The prefix also covers later networks. */
+/** The prefix of Docker's bridges, which it names `br-` and twelve hex digits. It also covers later networks. */
 const DOCKER_PREFIX = 'br-';
 /** The usual names of network cards. They also cover a card that is plugged in while no agent runs. */
 const CARD_PREFIXES = ['eno', 'enp', 'ens', 'enx', 'eth', 'wl'];
@@ -40,7 +40,7 @@ export interface FieldTest {
   readonly isNegated: boolean;
 }
 
-/** In the order in which iptables prints them. */
+/** The fields of a NAT match, in the order in which iptables prints them. */
 export const NAT_FIELDS = ['src', 'dst', 'in', 'out', 'protocol', 'port'] as const;
 
 /** Packets that one rule of either tool can match. A port comes with its protocol. */

@@ -16,9 +16,9 @@ import { containerSubnets, type LocalBridges } from '../config.ts';
 import { LOCAL_BRIDGES_CHAIN, localBridgesChain } from './local-bridges.ts';
 import { type Context, ECHO_REQUEST, networkParts, outsideNetwork } from './table-context.ts';
 
-/** `doctor` reads the admitted clients from this chain. */
+/** The chain that accepts the admitted clients. `doctor` reads them from it. */
 export const EXEMPT_CHAIN = 'tsf-gateway-exempt';
-/** Only a filter with drops has this chain. */
+/** The chain that ends the clients' masqueraded connections. Only a filter with drops has it. */
 export const TRANSLATED_CHAIN = 'tsf-gateway-translated';
 
 /** A group of connections from external hosts. A field that is left out may have any value. */
@@ -43,15 +43,15 @@ export interface GatewayNeeds {
 export interface GatewayFilter {
   readonly chains: readonly Chain[];
   /**
-   * For the base chain of forwarded packets, on a host that has that chain anyway. These rules end the connections that
-   * were masqueraded while the filter was missing.
+   * The rules for the base chain of forwarded packets, on a host that has that chain anyway. These rules end the
+   * connections that were masqueraded while the filter was missing.
    */
   readonly forward: readonly string[];
 }
 
 export const NO_GATEWAY_FILTER: GatewayFilter = { chains: [], forward: [] };
 
-/** Needs `tsf-members` and the chain of local bridges. */
+/** The chains and rules of the gateway filter. Their table needs `tsf-members` and the chain of local bridges. */
 export function gatewayFilter(
   context: Context,
   { isGateway, admitted, cniLinks }: GatewayNeeds,

@@ -32,7 +32,7 @@ export function ingressFilterTables(family: Family, openBridges: readonly string
   return rules.length === 0 ? [] : [{ family: FAMILY_WORDS[family].ip, sets: [], chains }];
 }
 
-/** The same as input for nft, which loads it at boot. */
+/** The main table with only the ingress filter, as input for nft, which loads it at boot. */
 export function ingressFilterRuleset(family: Family, openBridges: readonly string[]): string {
   return ingressFilterTables(family, openBridges)
     .map((table) => tableText(NFT_TABLE, table))

@@ -20,7 +20,7 @@ export const LOCAL_BRIDGES_CHAIN = 'tsf-local-bridges';
 const RUNTIME_PREFIXES: readonly string[] = ['br-', 'podman'];
 const PREFIXES: readonly string[] = [...RUNTIME_PREFIXES, BRIDGE_PREFIX];
 
-/** For a host that has only the usual bridges. */
+/** The local bridges of a host that has only the usual ones. */
 const USUAL: LocalBridges = { names: DOCKER_BRIDGES, prefixes: RUNTIME_PREFIXES, exceptions: [] };
 
 export function findLocalBridges(config: FirewallConfig, links: readonly HostLink[]): LocalBridges {
@@ -54,7 +54,7 @@ export function localBridgesChain(
   ]);
 }
 
-/** Whether that chain accepts the packets from an interface. */
+/** Whether the chain of `localBridgesChain` accepts the packets from an interface. */
 export function isMatchedBy({ names, prefixes, exceptions }: LocalBridges, name: string): boolean {
   return (
     !exceptions.includes(name) && (names.includes(name) || prefixes.some((prefix) => name.startsWith(prefix)))
@@ -65,7 +65,10 @@ function hasUsualName({ name }: HostLink): boolean {
   return DOCKER_BRIDGES.includes(name) || PREFIXES.some((prefix) => name.startsWith(prefix));
 }
 
-/** The name counts too, because the network card of a system container is also a veth. */
+/**
+ * Whether a bridge's port leads to a container. The name counts too, because a system container's network
+ * card is also a veth.
+ */
 export function isContainerPort({ name, kind }: HostLink): boolean {
   return kind === 'veth' && name.startsWith('veth');
 }

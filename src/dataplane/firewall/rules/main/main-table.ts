@@ -63,7 +63,7 @@ export interface TableNeeds {
   readonly openBridges: readonly string[];
   /** Whether to drop new connections from outside the cluster to this host's subnet. */
   readonly filterSubnet: boolean;
-  /** Null or left out if the host needs no gateway filter. */
+  /** What the gateway filter is built from; null or left out if the host needs none. */
   readonly gateway?: GatewayNeeds | null;
   /** The mark by which Docker accepts packets; null if none is configured. */
   readonly acceptMark: Mark | null;
@@ -76,7 +76,7 @@ export interface TableNeeds {
 const NO_FILTERS = { filterSubnet: false, openBridges: [], gateway: null } as const;
 
 interface IngressFilter {
-  /** For the end of the base chain for forwarded packets. */
+  /** The rules for the end of the base chain for forwarded packets. */
   readonly rules: readonly string[];
   readonly sets: readonly NamedSet[];
   readonly chains: readonly Chain[];
@@ -162,7 +162,10 @@ function containerBridge({ family: { bridge }, uplinks }: Context): string | nul
   return bridge !== undefined && isMatchable(bridge) && !uplinks.includes(bridge) ? nftName(bridge) : null;
 }
 
-/** The address comes first, so that all other packets pay for one comparison. */
+/**
+ * The rules that send agent probes to their chain. The address comes first, so that other packets pay for one
+ * comparison.
+ */
 function agentProbeJumps({ config, family, ip }: Context): readonly string[] {
   if (!config.hasAgentProbes) return [];
   const ports = Object.values(PROBE_ROUTING).map(({ port }) => port);
@@ -383,8 +386,9 @@ function postroutingChain(context: Context, bridged: Exemption): Chain {
 }
 
 /**
- * The only NAT beside flannel's chain. flannel masquerades to the base address on its WireGuard device. Here that address is on
- * `lo`, so masquerading would choose another, which peers drop.
+ * The chain that gives encrypted packets the base address as their source, which is the only NAT beside flannel's
+ * chain. flannel masquerades to the base address on its WireGuard device. Here that address is on `lo`, so masquerading
+ * would choose another, which peers drop.
  */
 function encryptedSourcesChain({ config, family, ip }: Context): Chain {
   const { tunnel, clearTextPeers, subnet, base } = family;

@@ -10,7 +10,10 @@ import { FAMILY_WORDS } from '../../../../linux/firewall/nft/nft-text.ts';
 import { type FirewallFamily, familyOf } from '../config.ts';
 import { vxlanPacket } from '../networks/tunnel-filter.ts';
 
-/** Needs `tsf-members`. WireGuard gets no chain, because its packets inherit no mark and are made to pass NAT. */
+/**
+ * The chain that keeps source NAT from VXLAN packets. It needs `tsf-members`. WireGuard gets none, because its
+ * packets inherit no mark and are made to pass NAT.
+ */
 export function tunnelNatChain(family: FirewallFamily): readonly Chain[] {
   const vxlan = family.tunnel?.membersOnly;
   if (vxlan === undefined) return [];
@@ -27,7 +30,10 @@ export function tunnelNatChain(family: FirewallFamily): readonly Chain[] {
   ];
 }
 
-/** A flow that was translated while the chain was missing stays translated as long as it is busy, and probes never pause. */
+/**
+ * The recheck that ends VXLAN flows with source NAT. A flow that was translated while the chain was missing stays
+ * translated as long as it is busy, and probes never pause.
+ */
 export function tunnelRechecks({ tunnel }: FirewallFamily): readonly Recheck[] {
   return tunnel?.membersOnly ? [{ kind: 'tunnel', port: tunnel.membersOnly.port }] : [];
 }

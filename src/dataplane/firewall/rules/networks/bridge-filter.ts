@@ -46,7 +46,7 @@ export function closedBridges(bridges: string): { rules: readonly string[]; chai
   };
 }
 
-/** With `vxlan`, it also keeps this host's containers out of the cluster's tunnel. */
+/** The table of the bridge filter. With `vxlan`, it also keeps this host's containers out of the cluster's tunnel. */
 export function bridgeFilterTable(vxlan: VxlanId | null): Table {
   const { rules, chains } = closedBridges(ANY_BRIDGE);
   const closed = [...chains, baseChain('tsf-prerouting', PREROUTING.namedSources, rules)];

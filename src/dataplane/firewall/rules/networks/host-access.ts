@@ -28,7 +28,10 @@ export function hostAccessChains(local: readonly FirewallNetwork[]): readonly Ch
   return ended.length > 0 ? [baseChain('tsf-access-ended', OUTPUT.hostAccess, ended)] : [];
 }
 
-/** Without access, a NAT rule drops the first packet. Peers accept a program that binds to the gateway's address. */
+/**
+ * The rechecks that end this host's connections to networks to which it has no access. The NAT rule that drops them
+ * sees only a first packet, and peers accept a program that binds to the gateway's address.
+ */
 export function hostAccessRechecks(local: readonly FirewallNetwork[]): readonly Recheck[] {
   return local
     .filter(({ hostAccess }) => hostAccess !== true)

@@ -63,7 +63,7 @@ export function clusterAddresses(config: FirewallConfig, family: FirewallFamily)
   ];
 }
 
-/** Matches a source that is in none of those sets. */
+/** Matches a source that is in none of the sets of `clusterAddresses`. */
 export const FROM_OUTSIDE =
   'ip saddr != @tsf-ranges ip saddr != @tsf-default-network ip saddr != @tsf-members';
 

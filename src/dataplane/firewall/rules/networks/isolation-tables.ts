@@ -259,7 +259,10 @@ function postrouting({ config, named, bridged }: Context): Part {
   return { sets: [], chains: [baseChain('tsf-postrouting', POSTROUTING.namedNat, rules)] };
 }
 
-/** Nothing outside a network may connect to its containers, and this host only to its own, unless it has access. */
+/**
+ * The mid-stream checks (see common/mid-stream.ts). Nothing outside a network may connect to its containers, and
+ * this host only to its own, unless it has access.
+ */
 function midStream({ named }: Context): Part {
   const accessible = named.local.filter(({ hostAccess }) => hostAccess === true);
   const check = clientCheck(4);

@@ -10,12 +10,12 @@ import { recordSet } from '../common/drop-record.ts';
 
 export const REFUSAL_SET = 'tsf-refusals';
 
-/** The reset of a SYN has the sequence number 0 (RFC 9293, 3.10.7.1). */
+/** Matches the reset of a SYN, which has the sequence number 0 (RFC 9293, 3.10.7.1). */
 const IS_REFUSAL = `${IPV4_TCP} tcp sequence 0 tcp flags rst tcp dport != ${PROBE_PORT_RANGE} ct direction reply`;
 /** The client, the server and its port, and the address and port to which the client has connected. */
 const KEY = 'ip daddr . ip saddr . tcp sport . ct original ip daddr . ct original proto-dst';
 
-/** The rule belongs in the forward hook. */
+/** The set of refusals, and the rule that fills it, which belongs in the forward hook. */
 export const REFUSAL_RECORD: { readonly set: NamedSet; readonly rule: string } = {
   set: recordSet(REFUSAL_SET, 'ipv4_addr . ipv4_addr . inet_service . ipv4_addr . inet_service'),
   rule: `${IS_REFUSAL} update @${REFUSAL_SET} { ${KEY} counter }`,

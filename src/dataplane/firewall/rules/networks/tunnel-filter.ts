@@ -17,7 +17,7 @@ export function vxlanPacket({ port, vni }: VxlanId): string {
   return `udp dport ${port} @th,96,24 0x${vni.toString(16)}`;
 }
 
-/** Finds that match in the text of a table. */
+/** Finds the port and VNI of a `vxlanPacket` match in the text of a table; null if there is none. */
 export function findVxlanId(rules: string): VxlanId | null {
   const [, port, vni] = /\budp dport (\d{1,5}) @th,96,24 (0x[0-9a-f]{1,6})\b/.exec(rules) ?? [];
   return port === undefined ? null : { port: Number(port), vni: Number(vni) };

@@ -118,7 +118,7 @@ export function environmentSets(environment: NetworkEnvironment): readonly Named
   ];
 }
 
-/** For the packets from a named network's bridge. `deny` is the verdict for those that must not leave. */
+/** The rules for the packets from a named network's bridge. `deny` is the verdict for those that must not leave. */
 export function namedBridgeRules(
   network: Pick<FirewallNetwork, 'range' | 'slice' | 'allowTo'>,
   deny: string,
@@ -135,7 +135,7 @@ export function namedBridgeRules(
   ];
 }
 
-/** For the packets that have no exception, and are not for a neighbour. */
+/** The rules for the packets that have no exception, and are not for a neighbour. */
 export function leavingRules(deny: string): readonly string[] {
   return [
     'ip daddr 255.255.255.255 accept',
@@ -174,7 +174,10 @@ function toPorts(ports: PortRange): string {
   return `meta l4proto { tcp, udp } th dport ${portsText(ports)}`;
 }
 
-/** Named networks have no IPv6, but a container could reach the bridge's link-local address. */
+/**
+ * The table that drops all IPv6 from confined networks. They have no IPv6, but a container could reach the
+ * bridge's link-local address.
+ */
 export function egressIpv6Tables(confined: readonly FirewallNetwork[]): readonly Table[] {
   if (confined.length === 0) return [];
   const chain = baseChain('tsf-egress', PREROUTING.ipv6Limit, [`iifname ${bridgesOf(confined)} drop`]);
