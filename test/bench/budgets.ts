@@ -2,6 +2,7 @@
 import type { AgentFigures } from './agents.ts';
 import type { ApplicationRow, WorkloadName } from './applications.ts';
 import type { DataPlaneFigures, Part } from './dataplane.ts';
+import type { MoveRow } from './moves.ts';
 import type { Comparison } from './other-build.ts';
 import { LARGE_ROW, ORDINARY_ROW, OTHER_BUILD, ownContainerRow } from './packet-plan.ts';
 import { FLANNEL, NO_AGENT, ONE_CONTAINER, type PacketRow, PROTECTED_FLANNEL } from './packet-table.ts';
@@ -17,6 +18,7 @@ export interface Measured {
   readonly dataPlane?: DataPlaneFigures;
   readonly swarm?: SwarmFigures;
   readonly replicas?: readonly SpeedRow[];
+  readonly moves?: readonly MoveRow[];
   readonly webUi?: readonly WebUiRow[];
   readonly packets?: readonly PacketRow[];
   readonly applications?: readonly ApplicationRow[];
@@ -84,6 +86,10 @@ const PREFER_LOCAL_MIN = 1.2;
 /** The most that an open web UI may add to an agent, in percent of a core. */
 const WEB_UI_MAX = 2;
 
+/** The longest time of a move's copy, relative to `docker cp` over SSH, and the most memory of the command. */
+const MOVE_TIME_MAX = 1.2;
+const MOVE_MEMORY_MB_MAX = 200;
+
 /** The most that a start or an idle agent may cost, relative to the last release. */
 const GROWTH_MAX = 1.1;
 
@@ -102,6 +108,7 @@ function rows({
   dataPlane,
   swarm,
   replicas = [],
+  moves = [],
   webUi = [],
   packets = [],
   applications = [],
@@ -125,9 +132,17 @@ function rows({
     ),
     ...(swarm?.speeds.flatMap(swarmRows) ?? []),
     ...replicaRows(replicas),
+    ...moves.flatMap(moveRows),
     ...webUi.flatMap(webUiRows),
     ...packets.flatMap(packetRows),
     ...applicationRows(applications),
+  ];
+}
+
+function moveRows({ what, ratio: measured, memoryMb }: MoveRow): readonly Row[] {
+  return [
+    [`a move of ${what}: its copy against docker cp over SSH`, measured, 'at most', MOVE_TIME_MAX],
+    [`a move of ${what}: memory, MB`, memoryMb, 'at most', MOVE_MEMORY_MB_MAX],
   ];
 }
 
