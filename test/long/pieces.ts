@@ -177,7 +177,7 @@ export const PIECES: readonly Piece[] = [
   },
   {
     name: 'clustered',
-    description: 'the guide to clustered applications, with etcd, NATS, PostgreSQL and Redis',
+    description: 'the guide to clustered applications, with etcd, NATS, PostgreSQL, PgBouncer and Redis',
     longOnly: { 'docker/clustered': [] },
     needs: ['need_lab', 'need_docker', 'need_clustered_programs'],
   },
@@ -313,14 +313,17 @@ export const PIECES: readonly Piece[] = [
   },
   {
     name: 'packages',
-    description: 'all packages, with failed upgrades and removal; npm 10 to 12; installing through sshd',
+    description:
+      'all packages, with failed upgrades and removal; npm 10 to 12; building in a clone, and sshd',
     files: ['docker/packages/'],
     longOnly: {
       'docker/packages/archive': ['docker/packages/getting-started'],
       'docker/packages/debian': [],
+      'docker/packages/from-clone': ['integration/release/build-if-needed'],
       'docker/packages/npm': [],
       'docker/packages/over-ssh': [],
       'docker/packages/over-ssh-cluster': ['integration/install-over-ssh', 'unit/cli/start-command'],
+      'docker/packages/over-ssh-logins': ['integration/install-over-ssh'],
       'docker/packages/prefix': ['docker/packages/read-only-usr', 'unit/cli/refresh-drop-in'],
       'docker/packages/uninstall': ['integration/cli/uninstall', 'unit/cli/uninstall/'],
     },
