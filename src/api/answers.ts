@@ -126,7 +126,7 @@ export const nameEntry = looseObject({
   network: optional(nullable(string)),
   /** Whether the container is healthy. False while the container is paused, starting or unhealthy. */
   healthy: optional(boolean),
-  /** False while there is no contact with the agent of the container's host, so that the entry may be outdated. */
+  /** Whether this host is in contact with the agent of the container's host. If not, the entry may be outdated. */
   confirmed: optional(boolean),
   service: optional(serviceEntry),
 });
@@ -144,7 +144,7 @@ export const routeEntry = looseObject({
 });
 export type RouteEntry = ReturnType<typeof routeEntry>;
 
-/** `config` is the normalised network configuration with flannel's key names. */
+/** The fields of a revision. `config` is the normalised network configuration with flannel's key names. */
 const revisionFields = { revision: number, config: anyObject };
 export const configRevision = looseObject(revisionFields);
 

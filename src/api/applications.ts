@@ -63,7 +63,10 @@ const entry = canonical('entry', labelEntry);
 
 const containerNetwork = openObject({
   name: reportedName,
-  /** `shared`: the network that every cluster has. `named`: from `network create`. `local`: it exists on this host only. */
+  /**
+   * The kind of network. `shared`: the network that every cluster has. `named`: from `network create`. `local`: it
+   * exists on this host only.
+   */
   kind: oneOf('shared', 'named', 'local'),
   /** Set for a network that was created with `--internal`. */
   internal: optional(boolean),
@@ -110,7 +113,7 @@ export const containerFields = {
   startedAt: optional(reportedName),
   /** When the container last ended (ISO 8601), also if it runs again. */
   endedAt: optional(reportedName),
-  /** How often its restart policy has started it again. */
+  /** How often the container's restart policy has started it again. */
   restarts: optional(integer(0)),
   outOfMemory: optional(boolean),
   /** The runtime's error, if the last start of a stopped container has failed. */
@@ -146,11 +149,11 @@ export const containerFields = {
   onReservedNetwork: optional(boolean),
   /** The container of the same host whose network namespace it uses. */
   networkOwner: optional(reportedName),
-  /** Its `--hostname` in lower case, if that has a dot and so is no name in the cluster's DNS. */
+  /** The container's `--hostname` in lower case, if that has a dot and so is no name in the cluster's DNS. */
   hostname: optional(reportedName),
   /** Whether the container has received its stop signal, and still runs. */
   stopping: optional(boolean),
-  /** Set if its Docker has the nftables backend, with which an internal network does not span hosts. */
+  /** Set if the host's Docker has the nftables backend, with which an internal network does not span hosts. */
   usesNftablesBackend: optional(boolean),
   networks: list(containerNetwork, NETWORKS_PER_CONTAINER_MAX),
   ports: list(publishedPort, PORTS_PER_CONTAINER_MAX),

@@ -13,11 +13,11 @@ import {
 /** What stops responding with one container. */
 const missingPart = looseObject({
   container: string,
-  /** Its DNS names and service that no replica has, each with its network. */
+  /** The container's DNS names and service that no replica has, each with its network. */
   names: array(looseObject({ name: string, network: string })),
   /** Whether proxies have a route to it that no replica has. */
   routes: boolean,
-  /** The ports of its host that it publishes, as `443/tcp`. */
+  /** The host ports that the container publishes, as `443/tcp`. */
   ports: array(string),
 });
 export type MissingPart = Parsed<typeof missingPart>;

@@ -102,11 +102,11 @@ const reported = (value: unknown): string => printable(string(value).slice(0, 51
 const bypass = openObject({
   container: reported,
   /**
-   * Despite `--egress internet` it reaches the `lan`, or only its `host`. Despite the policy it accepts everybody
-   * on another `network`, or on a `published-port`.
+   * How the container gets past them. Despite `--egress internet` it reaches the `lan`, or only its `host`.
+   * Despite the policy it accepts everybody on another `network`, or on a `published-port`.
    */
   kind: oneOf('lan', 'host', 'network', 'published-port'),
-  /** That other network; null for a published port. */
+  /** The network through which it does so; null for a published port. */
   network: nullable(reported),
 });
 export type Bypass = Parsed<typeof bypass>;
@@ -139,7 +139,10 @@ export const findingFields = {
 const networkHost = looseObject({
   node,
   ...sliceFields,
-  /** `unreachable`: the host is not responding. `unknown`: it was not queried, because the command ran on a learner. */
+  /**
+   * The network's state on this host. `unreachable`: the host is not responding. `unknown`: it was not queried, because
+   * the command ran on a learner.
+   */
   state: oneOf(...LOCAL_NETWORK_STATES, 'unreachable', 'unknown'),
   /** Why the network is not ready, or not removed. */
   reason: nullable(string),

@@ -252,7 +252,10 @@ export function listPaths(
 
 export const status = looseObject({
   version: string,
-  /** `degraded`: something is wrong, but the data plane works. `no-quorum`: this host cannot change the cluster now. */
+  /**
+   * The host's health. `degraded`: something is wrong, but the data plane works. `no-quorum`: this host cannot change
+   * the cluster now.
+   */
   health: oneOf('healthy', 'degraded', 'no-quorum'),
   /** Whether firewall rules and subnet.env are in place, and routes were synchronised once. */
   ready: boolean,

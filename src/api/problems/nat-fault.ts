@@ -20,7 +20,7 @@ interface Pair {
 export interface NatFaults {
   /** `host` is behind NAT, and does not reach `peer`, which is not. */
   'public-port-closed': Pair;
-  /** The same, but hosts behind other routers do reach `peer`. */
+  /** Like `public-port-closed`, but hosts behind other routers do reach `peer`. */
   'outgoing-udp-blocked': Pair;
   /** Both hosts are behind NAT. */
   'no-relay': Pair & { readonly candidates: readonly RelayCandidate[] };

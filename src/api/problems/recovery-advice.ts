@@ -16,7 +16,7 @@ export const IF_VOTERS_ARE_LOST: string = `If most voters are permanently lost, 
 
 /** Where else the state of the cluster may be found. */
 export interface OtherCopies {
-  /** False if this host is known to be the only one. */
+  /** Whether the cluster may have other hosts; false if this host is known to be the only one. */
   readonly hasPeers: boolean;
   readonly backup: { readonly path: string; readonly savedAt: string } | null;
 }

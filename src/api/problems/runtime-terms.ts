@@ -3,7 +3,7 @@
 /** The names, commands and files by which a message refers to the container runtime of a host. */
 export interface RuntimeTerms {
   readonly name: 'Docker' | 'Podman';
-  /** Its command-line program. */
+  /** The runtime's command-line program. */
   readonly cli: 'docker' | 'podman';
   /** The systemd unit of its API, and the one that has its log. */
   readonly unit: string;

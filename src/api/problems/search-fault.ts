@@ -8,7 +8,7 @@ export const SEARCH_FAULT_CAUSES = ['empty', 'failing', 'unreachable'] as const;
 
 export interface SearchFault {
   readonly domain: string;
-  /** `failing`: an error such as SERVFAIL, or no response. `unreachable`: an ICMP error. */
+  /** How the lookup fails. `failing`: an error such as SERVFAIL, or no response. `unreachable`: an ICMP error. */
   readonly cause: (typeof SEARCH_FAULT_CAUSES)[number];
 }
 
