@@ -1,6 +1,6 @@
 /**
  * Runs a firewall tool without a shell, in the C locale, with limits on time and output. A failure becomes a
- * TsflannelError that names the tool, its error output and what to do.
+ * TsflannelError that has the tool's name, its error output and what to do.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';

@@ -2,7 +2,10 @@
 
 /** kube-proxy's table in its nftables mode. */
 export const KUBE_PROXY_TABLE = 'kube-proxy';
-/** In the iptables mode, this chain of the table `nat` has a rule for each Service, and leads to all their other chains. */
+/**
+ * The chain of the table `nat` that has a rule for each Service in the iptables mode, and leads to all their other
+ * chains.
+ */
 export const SERVICES_CHAIN = 'KUBE-SERVICES';
 
 /** Whether a chain of the table `nat` only passes connections on to the endpoints of one Service. */

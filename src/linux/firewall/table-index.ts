@@ -47,7 +47,10 @@ function noneIfRefused<T>(read: () => readonly T[]): readonly T[] {
   }
 }
 
-/** With more chains and sets than this, as for about 60 Services, listing a table costs more than a few processes. */
+/**
+ * The most chains and sets of a small table, as for about 60 Services. Listing a larger one costs more than a few
+ * processes.
+ */
 const SMALL_OBJECTS_MAX = 256;
 /**
  * The size limit of a small table of iptables-legacy, where each process fetches the whole table: about 500

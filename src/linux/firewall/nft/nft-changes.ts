@@ -44,7 +44,10 @@ export function tableChanges(name: string, before: Table, after: Table): readonl
   ];
 }
 
-/** Like `tableChanges`, for a table that has the sets, chains and hooks of `before`, but unknown elements and rules. */
+/**
+ * The commands that refill a table which has the sets, chains and hooks of `before`, but unknown elements and rules.
+ * Null where `tableChanges` is.
+ */
 export function tableRefill(name: string, before: Table, after: Table): readonly string[] | null {
   if (tableChanges(name, before, after) === null) return null;
   const table = `${after.family} ${name}`;

@@ -41,7 +41,10 @@ export class NftSession {
   #running: { readonly child: ChildProcess; readonly stdout: Readable } | null = null;
   /** The number of characters that the current process has read. */
   #characters = 0;
-  /** False after `close`, and if this nft has no interactive mode or prints prompts into a pipe. */
+  /**
+   * Whether the session can be used. False after `close`, and if this nft has no interactive mode or prints
+   * prompts into a pipe.
+   */
   #isUsable = true;
   readonly #enqueue = serial();
 

@@ -16,8 +16,9 @@ export const FAMILY_WORDS = {
 } as const;
 
 /**
- * The match that goes before one such as `tcp flags` in an IPv4 rule that most packets meet. The kernel reads the
- * header's field inline, whereas nft would otherwise have it call a function for the protocol. nft does not list it.
+ * The match for TCP to put before `tcp flags` and the like, in an IPv4 rule that most packets meet. The kernel reads
+ * the header's field inline, whereas nft would otherwise have it call a function for the protocol. nft does not list
+ * it.
  */
 export const IPV4_TCP = 'ip protocol tcp';
 

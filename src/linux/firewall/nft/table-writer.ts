@@ -44,7 +44,7 @@ interface Known {
   readonly version: number;
   /** How nft lists the table; null if it has not been listed since it changed. */
   readonly listing: Listing | null;
-  /** How nft lists its hooks, which no change in place affects. */
+  /** How nft lists the table's hooks, which no change in place affects. */
   readonly hooks: readonly string[];
 }
 
