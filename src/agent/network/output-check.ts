@@ -1,7 +1,8 @@
 /**
- * Checks what this host's firewall drops of its own packets to a few peers, and to every peer with a dead path. It reports
- * the drops, and tells the diagnosis of a lost path whether its probes could leave.
+ * Checks what this host's firewall drops of its own packets to peers. It reports the drops,
+ * and tells the diagnosis of a lost path whether its probes could leave.
  */
+import { setImmediate } from 'node:timers/promises';
 import { PATH_KINDS, type PathKind } from '../../api/path-kinds.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import { isPathUp, type Problem } from '../../api/status.ts';
@@ -44,6 +45,8 @@ const RECHECK_MS = 5_000;
 const URGENT_MS = 1_000;
 /** How many peers stand for those whose paths work. */
 const SAMPLED_PEERS_MAX = 8;
+/** How many peers with a dead path are examined although their probes leave. The failure of a site has hundreds. */
+const DEAD_PEERS_MAX = 32;
 
 interface OutputCheckOptions {
   readonly system: Pick<System, 'findConntrackEntry'>;
@@ -113,17 +116,15 @@ export class OutputCheck extends PeriodicCheck {
   protected async find(): Promise<readonly Problem[]> {
     const { dataPlane, nameOf, firewallReader } = this.#options;
     const { detailed } = dataPlane.paths;
-    const hasDeadPath = (subnet: Cidr): boolean =>
-      Object.values(detailed.get(subnet)?.byKind ?? {}).some(({ state }) => state === 'dead');
-    const examined = (dataPlane.snapshot?.peers ?? []).filter(
-      (peer, index) => index < SAMPLED_PEERS_MAX || subnetsOf(peer).some(hasDeadPath),
-    );
+    const examined = peersToExamine(dataPlane.snapshot?.peers ?? [], detailed, dataPlane.paths.filtered);
     const rules: RulesByFamily = examined.length === 0 ? new Map() : await this.#readRules();
     const reading = { rules, paths: detailed, linkSubnets: linkSubnets(firewallReader) };
 
     const peers = new Map<Cidr, PeerDrops>();
     const found: { readonly name: string; readonly drops: Drops }[] = [];
     for (const peer of examined) {
+      // A thousand peers take a third of a second, for which Raft and DNS must not wait.
+      await setImmediate();
       const result = await this.#examine(reading, peer);
       for (const subnet of subnetsOf(peer)) peers.set(subnet, result);
       const ofPaths = [...result.paths.values()].flatMap(({ probes, tunnel }) => [...probes, ...tunnel]);
@@ -216,4 +217,17 @@ export class OutputCheck extends PeriodicCheck {
       throw error;
     }
   }
+}
+
+/** The peers whose probes the kernel has refused to send, some with a dead path, and a few others. */
+function peersToExamine(
+  peers: readonly Lease[],
+  paths: ReadonlyMap<Cidr, DetailedPath>,
+  filtered: ReadonlySet<PathId>,
+): readonly Lease[] {
+  const withPath = (test: (subnet: Cidr, kind: PathKind) => boolean): readonly Lease[] =>
+    peers.filter((peer) => subnetsOf(peer).some((subnet) => PATH_KINDS.some((kind) => test(subnet, kind))));
+  const refused = withPath((subnet, kind) => filtered.has(`${subnet} ${kind}`));
+  const dead = withPath((subnet, kind) => paths.get(subnet)?.byKind[kind]?.state === 'dead');
+  return [...new Set([...peers.slice(0, SAMPLED_PEERS_MAX), ...refused, ...dead.slice(0, DEAD_PEERS_MAX)])];
 }
