@@ -79,8 +79,9 @@ const TASKS_CHAIN = regularChain('tsf-tasks', matchSecondLabel(TASKS, 'tsf-relea
 /** What happens to queries for a name in the 30 seconds after the agent has gone. */
 const OUTAGE_ACTIONS = ['held', 'held-for-containers', 'released'] as const;
 /**
- * `held`: discarded if a container or root sends them, because Docker forwards queries as root. `held-for-containers`:
- * discarded only if they come from a container's own address. `released`: left to the resolver.
+ * What happens to a name's queries while no agent runs. `held`: discarded if a container or root sends them, because
+ * Docker forwards queries as root. `held-for-containers`: discarded only if they come from a container's own address.
+ * `released`: left to the resolver.
  */
 export type OutageAction = (typeof OUTAGE_ACTIONS)[number];
 
