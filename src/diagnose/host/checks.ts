@@ -22,8 +22,8 @@ export function checkHostSettings(found: HostSettings, needs: HostNeeds): readon
 }
 
 /**
- * Warns that systemd-networkd removes foreign routes, but only if they keep disappearing. That is its default, and
- * harmless while it is rare: the agent restores them at once.
+ * Warns that systemd-networkd removes foreign routes, but only if they keep disappearing. Removing them is
+ * networkd's default, and harmless while it is rare: the agent restores them at once.
  */
 function checkNetworkd({ networkd }: HostSettings, { isContested }: HostNeeds): readonly Problem[] {
   if (networkd === null || !isContested) return [];

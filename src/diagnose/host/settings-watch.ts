@@ -47,7 +47,7 @@ export class HostSettingsWatch extends PeriodicCheck {
   }
 
   /**
-   * To be called when firewall rules or sysctls have changed. Checks again soon if forwarding was switched, or if ports
+   * Takes note that firewall rules or sysctls have changed. Checks again soon if forwarding was switched, or if ports
    * are closed, so that the warning ends when the user has opened them.
    */
   noteRuleChange(): void {

@@ -13,7 +13,10 @@ export function isVpn(link: Link | undefined): boolean {
   return link !== undefined && VPN_KINDS.includes(link.kind);
 }
 
-/** False if the network is encrypted, runs over a VPN, or its configuration accepts the risk. */
+/**
+ * Whether traffic to a peer uses public addresses in clear text. False if the network is encrypted, runs over
+ * a VPN, or its configuration accepts the risk.
+ */
 export function isTrafficExposed(
   config: NetworkConfig,
   uplink: Link | undefined,

@@ -38,7 +38,7 @@ export function parseResolvConf(text: string): ResolvConf {
   };
 }
 
-/** The domains in which a name is looked up before it is looked up as it is. */
+/** The search domains that are tried before the bare name. */
 export function domainsTriedFirst({ searchDomains, ndots }: ResolvConf, name: string): readonly string[] {
   const dots = name.split('.').length - 1;
   return dots < ndots ? searchDomains : [];
