@@ -30,8 +30,9 @@ export interface NetworkOnHost {
   /** The MTU of containers. */
   readonly mtu: number;
   /**
-   * `isolated`: the firewall protects the network, so its bridge may be created. `pending`: not yet. `conflict` and
-   * `no-slice`: this host installs nothing for the network, and reports a problem. `closed`: its rules were refused.
+   * The network's state on this host. `isolated`: the firewall protects the network, so its bridge may be created.
+   * `pending`: not yet. `conflict` and `no-slice`: this host installs nothing for the network, and reports a
+   * problem. `closed`: its rules were refused.
    */
   readonly state: 'isolated' | 'pending' | 'conflict' | 'no-slice' | 'closed';
   /** The failure of the firewall that keeps the network closed. */

@@ -63,7 +63,7 @@ export class FamilyDrivers {
     return this.#lastRead;
   }
 
-  /** Throws TsflannelError if nft does not work, or if this host needs an iptables that does not. */
+  /** Checks the tools. Throws TsflannelError if nft does not work, or if this host needs an iptables that does not. */
   async check(): Promise<void> {
     const checks = [output(this.#exec, LIST_TABLES), this.iptables.read()];
     // Both tools run at once. If both fail, the failure of nft is reported, whichever came first.

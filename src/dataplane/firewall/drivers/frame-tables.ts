@@ -19,7 +19,10 @@ export class FrameTables {
     return this.#match;
   }
 
-  /** Like `TableClaim.set`. A kernel that takes only the match by address is not offered the other again. */
+  /**
+   * Writes the tables as `TableClaim.set` does, with the match by bridge or else by address. A kernel that
+   * takes only the match by address is not offered the other again.
+   */
   async set(
     tablesOf: (match: FrameMatch) => readonly Table[],
     ...fallbacks: readonly (readonly Table[])[]

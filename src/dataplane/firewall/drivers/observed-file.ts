@@ -40,7 +40,7 @@ export interface Observed {
 /** A peer that sends from other MACs than ARP gives for its address. */
 export interface VaryingPeer {
   readonly address: Ip;
-  /** Whether it showed that while its tunnel responded, so that a short outage of the host is ruled out. */
+  /** Whether the peer did so while its tunnel responded, which rules out a short outage of the host. */
   readonly isCertain: boolean;
 }
 

@@ -18,9 +18,9 @@ const IN_CHAIN = 'filter-forward-in__';
 const IFACE = /^[^\s"/]{1,15}$/;
 
 /**
- * Guesses the state of a table that nft cannot list from the output of `nft list chains`, which has no rules. The table
- * may accept any sender, so all its bridges get the ingress filter. Its mark is taken to be the one last seen, or else
- * the advised one.
+ * Guesses the state of Docker's table if nft cannot list it, from the output of `nft list chains`, which has no rules.
+ * The table may accept any sender, so all its bridges get the ingress filter. Its mark is taken to be the one last
+ * seen, or else the advised one.
  */
 export function assumeDockerBridges(chainList: string, lastMark: Mark | null): DockerBridges {
   const named = parseDockerBridges(chainList)?.bridges ?? [];

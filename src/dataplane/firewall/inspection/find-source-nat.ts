@@ -10,7 +10,7 @@ import { namesDockerBridge } from './routing-zones.ts';
 /** The limits of the search, which bound the work for chains that jump to each other many times. */
 const DEPTH_MAX = 16;
 const RULE_VISITS_MAX = 100_000;
-/** After more exemptions than this, any packet counts as exempt. */
+/** The most exemptions that are followed. With more, any packet counts as exempt. */
 const EXEMPTIONS_MAX = 256;
 
 /** The names of each runtime's tables and chains. */

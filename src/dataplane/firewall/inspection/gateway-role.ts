@@ -20,7 +20,7 @@ export interface GatewayFacts extends ClientFacts {
 }
 
 export interface GatewayPlan {
-  /** Null if the host gets no gateway filter. */
+  /** What the gateway filter is built from; null if the host gets none. */
   readonly filter: GatewayNeeds | null;
   /**
    * Whether the chains of nftables have to be read. They can only narrow what iptables admits, so most hosts

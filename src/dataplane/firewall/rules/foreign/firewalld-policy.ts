@@ -6,7 +6,7 @@ export const FIREWALLD_TABLE = 'firewalld';
 export const POLICY_NAME = 'tsflannel';
 /** The policy for bridges outside Docker's zone. */
 export const RANGES_POLICY_NAME = 'tsflannel-ranges';
-/** The zone for those bridges in firewalld 2. */
+/** The zone for the bridges outside Docker's zone, in firewalld 2. */
 export const BRIDGES_ZONE_NAME = 'tsflannel-bridges';
 
 /** The chain that firewalld creates for a policy. */

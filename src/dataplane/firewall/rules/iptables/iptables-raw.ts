@@ -63,7 +63,7 @@ interface Shortcut {
   readonly network: Cidr;
   /** This host's subnets. */
   readonly subnets: readonly Cidr[];
-  /** One prefix that covers them. Our chain accepts packets for any other address from any sender. */
+  /** One prefix that covers this host's subnets. Our chain accepts packets for any other address from any sender. */
   readonly local: Cidr;
   readonly tunnelEndpoint: TunnelEndpoint | null;
 }

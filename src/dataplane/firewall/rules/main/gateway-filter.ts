@@ -23,7 +23,7 @@ export const TRANSLATED_CHAIN = 'tsf-gateway-translated';
 
 /** A group of connections from external hosts. A field that is left out may have any value. */
 export interface Clients {
-  /** The interface that they arrive on. A final `*` is a wildcard. */
+  /** The interface that the connections arrive on. A final `*` is a wildcard. */
   readonly in?: string;
   /** A prefix, or a range such as `10.8.0.2-10.8.0.9`. */
   readonly src?: string;

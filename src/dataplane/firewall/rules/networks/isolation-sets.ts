@@ -108,7 +108,10 @@ export function onOwnBridge(
   });
 }
 
-/** Like `onOwnBridge` for the source. Comparing the slot first spares the packets of other hosts the lookup. */
+/**
+ * Matches packets that come from a network's bridge with a source in this host's slice. Comparing the slot
+ * first spares the packets of other hosts the lookup.
+ */
 export function fromOwnSlice(local: readonly FirewallNetwork[]): readonly SetLookup[] {
   return prefixLengths(local.map(({ slice }) => slice)).flatMap((length) => {
     const networks = local.filter(({ slice }) => cidrLength(slice) === length);
