@@ -4,6 +4,7 @@
  */
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
+import { CURRENT_COMPOSE } from '../support/docker/compose.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
 import { ENGINES } from '../support/docker/docker-engine.ts';
 import { listingOf, MovingStore } from '../support/docker/moving-store.ts';
@@ -28,7 +29,7 @@ const move = (): string => `${placement()} --data-from ${from}`;
 useLab(async (lab) => {
   host = await composeHosts(lab, ENGINES.at(-1), ROUTER, true);
   await allowSsh(host);
-  shop = new MovingStore(host);
+  shop = new MovingStore(host, CURRENT_COMPOSE);
   await shop.spread('a=web,db b=web');
   await shop.fill('a');
   // From the second move on, the new host has older data.

@@ -70,6 +70,7 @@ test.each([
   await awaitMoreRows();
   await shop.shell(from, `tsflannel spread ${placement} --yes`);
 
+  expect(output).not.toMatch(/warning/i);
   const rows = await acknowledged();
   const stored = await shop.exec(to, 'db', 'psql -U shop -Atc "SELECT number FROM rows"');
   expect(stored.split('\n')).toEqual(expect.arrayContaining(rows.map(({ number }) => number)));
@@ -77,5 +78,5 @@ test.each([
   const gaps = rows
     .slice(before)
     .map(({ seconds }, index) => seconds - (rows[before + index - 1]?.seconds ?? 0));
-  process.stdout.write(`${output}Downtime: ${Math.max(...gaps).toFixed(1)} s\n`);
+  process.stdout.write(`Downtime: ${Math.max(...gaps).toFixed(1)} s\n`);
 });

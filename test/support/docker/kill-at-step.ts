@@ -31,12 +31,24 @@ subscribe('http.client.response.finish', (message) => {
 
 subscribe('child_process', (message) => {
   const child = (message as { readonly process: childProcess.ChildProcess }).process;
-  child.once('spawn', () => {
+  // The message comes before the child has its arguments and streams.
+  process.nextTick(() => {
     const line = child.spawnargs.join(' ');
-    if (line.startsWith('tar --extract')) child.stdin?.once('drain', () => step('a part of a copy'));
-    if (/^docker (volume (rm|create.* -- shop_data)|compose up --no-start)/.test(line))
+    if (line.startsWith('tar --extract')) stepAtFirstWrite(child);
+    if (/^docker (volume (rm|create.* -- shop_data$)|compose up --no-start)/.test(line))
       child.once('exit', () => step(line));
   });
 });
+
+function stepAtFirstWrite({ stdin }: childProcess.ChildProcess): void {
+  if (stdin === null) return;
+  const { write } = stdin;
+  stdin.write = (chunk: Buffer) => {
+    stdin.write = write;
+    const hasRoom = stdin.write(chunk);
+    step('a part of a copy');
+    return hasRoom;
+  };
+}
 
 syncBuiltinESMExports();

@@ -28,7 +28,7 @@ import { incomingOf, isSettled, planDespite, servicesOf, unfinishedConflict } fr
 import { type Part, type PendingMove, readPendingMove } from './record.ts';
 import { isStillCurrent, replacedVolumeConflicts } from './resume.ts';
 import { findCopy } from './staging.ts';
-import { writerConflict } from './uses.ts';
+import { prematureConflicts, writerConflict } from './uses.ts';
 
 /** One run of `spread --data-from`. */
 export interface Mover extends Spread {
@@ -116,12 +116,8 @@ function pendingConflicts(
   arriving: readonly PlacedService[],
 ): readonly Conflict[] {
   if (move === null) return [];
-  const started = facts.containers.filter(({ service }) => servicesOf(move).includes(service));
-  if (started.length > 0)
-    return started.map(({ name }) => ({
-      text: `Container ${name} was started on this host before its move from ${move.host} had finished.`,
-      fix: `Run "docker stop ${name} && docker rm ${name}", and then this command again. What it has written is kept.`,
-    }));
+  const premature = prematureConflicts(move, facts.containers);
+  if (premature.length > 0) return premature;
   return servicesOf(move).every((key) => keysOf(arriving).includes(key)) ? [] : [unfinishedConflict(move)];
 }
 

@@ -31,7 +31,7 @@ import { servicesOf } from './pending.ts';
 import { Ssh } from './ssh.ts';
 import { discardMove, discardStaging } from './staging.ts';
 import { removeOldContainers, requireCurrentCopy, stopAndCopy, withOutcome } from './take-over.ts';
-import { moveDocument, moveRisks, nextSteps, summaryOf } from './texts.ts';
+import { moveDocument, moveRisks, nextSteps, REMINDER, summaryOf } from './texts.ts';
 
 /** `destination` is the old host, as an argument of `ssh`. */
 export async function placeWithData(spread: Spread, destination: string): Promise<void> {
@@ -107,7 +107,7 @@ async function startWithoutMove(run: Mover, { plan, files, earlier }: Checked): 
   if (earlier !== null) await discardMove(run.docker, files.placements, plan.placement.name, earlier);
   await reserveAndStart(run, plan);
   const { document, text } = startReport(plan, files);
-  run.context.output.report({ document: { ...document, move: null }, text });
+  run.context.output.report({ document: { ...document, move: null }, text: `${text}\n\n${REMINDER}` });
 }
 
 async function moveAndStart(run: Mover, { plan, files, earlier }: Checked, move: Move): Promise<void> {

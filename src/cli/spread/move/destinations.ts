@@ -4,7 +4,7 @@ import { basename, dirname, isAbsolute, join } from 'node:path';
 import { groupBy } from '../../../lib/collections/group-by.ts';
 import { isAnonymousSource } from '../../../services/data/placement-record.ts';
 import { byteSize } from '../../text/format.ts';
-import type { Docker } from '../docker.ts';
+import type { ComposeContainer, Docker } from '../docker.ts';
 import type { Conflict } from '../placement.ts';
 import { hasGnuTar } from './extract.ts';
 import { type Pair, refusal } from './mounts.ts';
@@ -49,7 +49,8 @@ export async function partsOf(
 ): Promise<readonly Part[]> {
   const parts: Part[] = [];
   for (const [origin, sharing] of groupBy(pairs, ({ from }) => from.source)) {
-    const [{ service, to }] = sharing;
+    // With `volumes_from`, an image's anonymous volume is really that of another service.
+    const { service, to } = sharing.find((pair) => !isAnonymousSource(pair.to.source)) ?? sharing[0];
     const sources = sharing.map((pair) => pair.to.source);
     const common = { service: service.key, target: to.target, origin, sources, bytes: null };
     if (isAbsolute(to.source)) {
@@ -102,7 +103,8 @@ export async function destinationConflicts(
     const reason = await obstacleOf(site, part, parts, mountPoints);
     if (reason !== undefined) conflicts.push(refusal(part.service, part.destination, reason));
   }
-  return [...conflicts, ...(await userConflicts(site, parts, ignored))];
+  const containers = (await site.docker.allContainers()).filter(({ name }) => !ignored.includes(name));
+  return [...conflicts, ...(await userConflicts(site, parts, containers))];
 }
 
 async function obstacleOf(
@@ -133,12 +135,12 @@ async function readMountPoints(): Promise<readonly string[]> {
   return lines.map((line) => (line.split(' ')[4] ?? '').replace(/\\([0-7]{3})/g, unescaped));
 }
 
+/** Finds those of this host's `containers` that use a destination. */
 export async function userConflicts(
   site: Site,
   parts: readonly Part[],
-  ignored: readonly string[],
+  containers: readonly ComposeContainer[],
 ): Promise<readonly Conflict[]> {
-  const containers = (await site.docker.allContainers()).filter(({ name }) => !ignored.includes(name));
   const mounts = containers.flatMap(({ name, mounts: own }) => own.map(({ source }) => ({ name, source })));
   const volumes = await site.docker.volumes(mounts.map(({ source }) => source));
   const uses = await Promise.all(

@@ -1,23 +1,27 @@
 /** Puts the complete copies in place by renaming them. Each step can be repeated after a crash. */
 import { mkdtemp, opendir, rename } from 'node:fs/promises';
 import { dirname } from 'node:path';
+import { isAnonymousVolume } from '../../../runtime/containers/data-mounts.ts';
 import { COMPOSE_LABEL, type Docker } from '../docker.ts';
 import { overridePath } from '../files.ts';
 import { OVERRIDE_FILE } from '../override.ts';
-import type { Placement } from '../placement.ts';
+import { type Placement, rejectConflicts } from '../placement.ts';
 import { sourceText } from '../storage.ts';
 import { readUserFile, writeUserFile } from '../user-file.ts';
 import type { Mover } from './check.ts';
+import { userConflicts } from './destinations.ts';
 import type { Journal } from './journal.ts';
 import { GUARD_LINE, GUARD_VARIABLE } from './pending.ts';
 import type { Part } from './record.ts';
 import { findCopy, flush, provideStaging } from './staging.ts';
+import { prematureConflicts } from './uses.ts';
 
 /** Brings a move from the phase `copied` to `installed`. */
 export async function installCopies(run: Mover, journal: Journal): Promise<void> {
   const { docker } = run;
   const { plan, move } = journal;
   await writeGuardedOverride(journal);
+  await requireUnusedDestinations(journal);
   for (const name of plan.leftovers) await docker.removeContainer(name);
 
   const paths: string[] = [];
@@ -47,6 +51,14 @@ export async function installCopies(run: Mover, journal: Journal): Promise<void>
   await journal.update({ phase: 'installed' });
 }
 
+/** Throws TsflannelError (exit 7) if a container has appeared on this host that is in the way of the move. */
+export async function requireUnusedDestinations({ site, plan, move }: Journal): Promise<void> {
+  const containers = (await site.docker.allContainers()).filter(({ name }) => !plan.leftovers.includes(name));
+  const own = containers.filter(({ project }) => project === plan.placement.name);
+  rejectConflicts(prematureConflicts(move, own));
+  rejectConflicts(await userConflicts(site, move.parts, containers));
+}
+
 /** Writes the new override with a line that only the move gets past, so that plain Compose starts nothing meanwhile. */
 async function writeGuardedOverride({ plan, files }: Journal): Promise<void> {
   const path = overridePath(files, plan.placement.name);
@@ -67,10 +79,10 @@ function volumeLabels({ name: project, volumes }: Placement, name: string): read
 
 async function anonymousPath(docker: Docker, project: string, { service, target }: Part): Promise<string> {
   const container = (await docker.containers(`project=${project}`)).find((each) => each.service === service);
-  const mount = container?.mounts.find((each) => each.target === target);
+  const mount = container?.mounts.find((each) => each.target === target && isAnonymousVolume(each));
   const [volume] = await docker.volumes(mount === undefined ? [] : [mount.source]);
   if (volume === undefined || container?.hasRun)
-    throw new Error(`${service} has no new container with a volume at ${target}`);
+    throw new Error(`${service} has no new container with an anonymous volume at ${target}`);
   return volume.Mountpoint;
 }
 

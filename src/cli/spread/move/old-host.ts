@@ -10,6 +10,8 @@ import {
   number,
   openObject,
   optional,
+  type Parsed,
+  parseJsonBytes,
   string,
   text,
   unlessMalformed,
@@ -41,8 +43,11 @@ export interface Engine {
 }
 
 const containerId = text(/^[0-9a-f]{64}$/);
+/** Names become part of commands that the user is told to run. */
+const containerName = text(/^[\w./-]+$/);
 const details = openObject({
   Id: containerId,
+  Name: containerName,
   State: openObject({ StartedAt: string }),
   Config: openObject({ Volumes: optional(nullable(anyObject)) }),
 });
@@ -53,9 +58,14 @@ const listedMount = openObject({
   RW: boolean,
 });
 const listing = array(
-  openObject({ Id: containerId, Names: nullable(array(string)), Mounts: nullable(array(listedMount)) }),
+  openObject({
+    Id: containerId,
+    Names: nullable(array(containerName)),
+    Mounts: nullable(array(listedMount)),
+  }),
 );
 const information = openObject({ ID: string, SystemTime: string, DockerRootDir: string });
+const pathStatus = openObject({ mode: number, linkTarget: string });
 const volumeList = openObject({ Volumes: nullable(array(parseVolume)) });
 const usage = openObject({
   Volumes: nullable(array(openObject({ Name: string, UsageData: openObject({ Size: number }) }))),
@@ -71,9 +81,8 @@ function filters(values: Readonly<Record<string, readonly string[]>>): string {
   return `filters=${encodeURIComponent(JSON.stringify(values))}`;
 }
 
-/** The final slash makes Docker follow a link of the image, as it does when it mounts. */
-function archivePath(id: string, target: string): string {
-  return `/containers/${id}/archive?path=${encodeURIComponent(`${target}/`)}`;
+function archivePath(id: string, path: string): string {
+  return `/containers/${id}/archive?path=${encodeURIComponent(path)}`;
 }
 
 /** Unless a method says otherwise, it throws TsflannelError (exit 1) if the connection or Docker fails. */
@@ -142,13 +151,10 @@ export class OldHost {
   }
 
   async isDirectory(id: string, target: string): Promise<boolean> {
-    const path = `/containers/${id}/archive?path=${encodeURIComponent(target)}`;
-    const response = (await this.#api.send(path, { method: 'HEAD', isSeparate: true })).resume();
-    const header = Buffer.from(String(response.headers['x-docker-container-path-stat']), 'base64').toString();
-    const status = openObject({ mode: number, linkTarget: string });
-    const { mode = 0, linkTarget = '' } = unlessMalformed(() => status(JSON.parse(header))) ?? {};
-    const isLink = linkTarget !== '' && linkTarget !== target;
-    return isLink ? await this.isDirectory(id, linkTarget) : mode >= DIRECTORY_MODE;
+    const found = await this.#pathStatus(id, target);
+    // Docker resolves all links at once.
+    const { mode } = found.linkTarget === '' ? found : await this.#pathStatus(id, found.linkTarget);
+    return mode >= DIRECTORY_MODE;
   }
 
   /** The bytes in the files and symbolic links of each local volume. Empty if Docker fails, or takes too long. */
@@ -197,11 +203,20 @@ export class OldHost {
 
   /** A directory of a container as a tar archive, whose first entry is that directory. */
   archive(id: string, target: string, signal: AbortSignal): Promise<Readable> {
-    return this.#api.send(archivePath(id, target), { isSeparate: true, signal });
+    // The final slash makes Docker follow a link of the image, as it does when it mounts.
+    return this.#api.send(archivePath(id, `${target}/`), { isSeparate: true, signal });
   }
 
   /** Throws the error for an archive that could not be read. */
   lost(cause: unknown): Promise<never> {
     return this.#api.lost(cause);
+  }
+
+  async #pathStatus(id: string, path: string): Promise<Parsed<typeof pathStatus>> {
+    const response = await this.#api.send(archivePath(id, path), { method: 'HEAD', isSeparate: true });
+    const header = Buffer.from(String(response.resume().headers['x-docker-container-path-stat']), 'base64');
+    return (
+      unlessMalformed(() => pathStatus(parseJsonBytes(header, header.length))) ?? { mode: 0, linkTarget: '' }
+    );
   }
 }

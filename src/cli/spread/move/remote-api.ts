@@ -30,15 +30,11 @@ class SshAgent extends Agent {
   }
 
   override createConnection(): Duplex {
-    return this.#ssh.connect(['docker', 'system', 'dial-stdio']);
+    // The agent calls these methods of a socket when it keeps a connection.
+    const ignore = (): void => undefined;
+    const methods = { ref: ignore, unref: ignore, setKeepAlive: ignore, setTimeout: ignore };
+    return Object.assign(this.#ssh.connect(['docker', 'system', 'dial-stdio']), methods);
   }
-
-  // The defaults of these two call methods that only a socket has.
-  override keepSocketAlive(): boolean {
-    return true;
-  }
-
-  override reuseSocket(): void {}
 }
 
 /** All methods throw TsflannelError (exit 1) if the connection fails, or Docker returns an error. */

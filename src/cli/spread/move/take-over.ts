@@ -6,7 +6,7 @@ import { DEFAULT_WAIT_MS } from '../../options.ts';
 import { rejectConflicts } from '../placement.ts';
 import { type Mover, type Source, writerConflicts } from './check.ts';
 import { copyParts, type StagedPart } from './copy.ts';
-import { userConflicts } from './destinations.ts';
+import { requireUnusedDestinations } from './install.ts';
 import type { Journal } from './journal.ts';
 import type { OldContainer } from './record.ts';
 import { isUntouched } from './resume.ts';
@@ -84,15 +84,15 @@ export async function requireCurrentCopy(
   journal: Journal,
   containers: readonly OldContainer[],
 ): Promise<void> {
-  const { move, site, plan } = journal;
+  const { move } = journal;
   await requireUntouched(run, move.host, containers);
-  const [writers, users, isSeenStopped] = await Promise.all([
+  const [writers, isSeenStopped] = await Promise.all([
     writerConflicts(run, move),
-    userConflicts(site, move.parts, plan.leftovers),
     pollUntil(() => areListedAsStopped(run, containers), deadline(STOP_SEEN_MS), POLL_MS),
+    requireUnusedDestinations(journal),
   ]);
   await requireUntouched(run, move.host, containers);
-  rejectConflicts([...writers, ...users]);
+  rejectConflicts(writers);
   // A clone of the old host has the same container ids.
   if (!isSeenStopped)
     throw moveError(
@@ -142,9 +142,13 @@ async function rollBack(
   const running = containers.filter(({ wasRunning }) => wasRunning).toReversed();
   const names = running.map(({ name }) => name);
   const ignore = (): void => undefined; // the next attempt cleans up, and the first error matters more
-  try {
+  const restart = async (): Promise<void> => {
     for (const { id } of stopping) await oldHost.stop(id, new AbortController().signal);
     for (const { id } of running) await oldHost.start(id);
+  };
+  try {
+    // The first request may still go to the session that Ctrl-C or the failure has ended.
+    await restart().catch(restart);
   } catch {
     if (phase === 'copying') await discardStaging(docker, parts).catch(ignore);
     return {

@@ -9,6 +9,11 @@ import type { Move } from './check.ts';
 import { servicesOf } from './pending.ts';
 import type { Part } from './record.ts';
 
+/** Ends a command that has moved nothing. It may repeat one that was killed before its last lines. */
+export const REMINDER: string =
+  'Unless you have done so, run the same placement without --data-from on the other hosts, or "tsflannel spread --leave" on one that it no longer names. ' +
+  'Until then, "docker compose up" on a former host would start the old data.';
+
 /** The parts whose destination has older data, which is kept under another name. */
 function displacing({ storage }: Plan, { record }: Move): readonly Part[] {
   // After an earlier attempt, the data in the destination may be the copy.

@@ -1,9 +1,11 @@
 /** Finds the other containers that would disturb a move, on the old host and on the new one. Pure. */
 import { shortList } from '../../../lib/errors.ts';
 import { isSystemPath } from '../../../runtime/containers/data-mounts.ts';
-import type { Volume } from '../docker.ts';
+import type { ComposeContainer, Volume } from '../docker.ts';
+import { removalCommand } from '../orphans.ts';
 import type { Conflict } from '../placement.ts';
 import { boundPath, MOVING_GUIDE, overlap, sourceText } from '../storage.ts';
+import type { PendingMove } from './record.ts';
 
 /** A container's mount, by its path on the host. */
 export interface Use {
@@ -52,9 +54,22 @@ export function userConflict(destination: string, path: string, uses: readonly U
   return [
     {
       text: `Container ${shortList(names)} on this host uses ${sourceText(destination)}, which the move would replace.`,
-      fix: `If it has no current data there, run "docker stop ${names.join(' ')} && docker rm ${names.join(' ')}", which keeps its data. Otherwise ${MANUAL_WAY}.`,
+      fix: `If it has no current data there, run "${removalCommand(names.map((name) => ({ name })))}", which keeps its data. Otherwise ${MANUAL_WAY}.`,
     },
   ];
+}
+
+/** Refuses the containers that somebody has created here for the services of an unfinished move. */
+export function prematureConflicts(
+  move: PendingMove,
+  containers: readonly ComposeContainer[],
+): readonly Conflict[] {
+  return containers
+    .filter(({ service }) => move.containers.some((old) => old.service === service))
+    .map((container) => ({
+      text: `Container ${container.name} was created on this host before its move from ${move.host} had finished.`,
+      fix: `Run "${removalCommand([container])}", which keeps what it has written.`,
+    }));
 }
 
 function containersOf(uses: readonly Use[]): readonly string[] {
