@@ -41,7 +41,10 @@ export class NodeAgent implements Running<Ready> {
   #markStopped: (code: ExitCode) => void = () => undefined;
   #stopping: Promise<void> | null = null;
 
-  /** Resolves when all parts run; `ready` comes later. Throws TsflannelError, with everything closed again. */
+  /**
+   * Starts the agent, and resolves when all parts run; `ready` comes later. Throws TsflannelError, with everything
+   * closed again.
+   */
   static async start(system: System, options: StartOptions, settings: KubeSettings): Promise<NodeAgent> {
     const cleanup = new Cleanup();
     try {
@@ -106,7 +109,7 @@ export class NodeAgent implements Running<Ready> {
     this.ready.catch(() => undefined); // a rejection before the caller waits would end the process
   }
 
-  /** Routes, firewall rules, the CNI configuration and the Node's annotations stay. Idempotent. */
+  /** Stops the agent. Routes, firewall rules, the CNI configuration and the Node's annotations stay. Idempotent. */
   async stop(): Promise<void> {
     this.#stopping ??= this.#cleanup.run().finally(() => {
       this.#readiness.stop();
@@ -115,7 +118,10 @@ export class NodeAgent implements Running<Ready> {
     await this.#stopping;
   }
 
-  /** The control socket comes first, because it refuses the start while another agent runs on this host. */
+  /**
+   * Starts the servers and the lease source. The control socket comes first, because it refuses the start while another
+   * agent runs here.
+   */
   async #start({ runDir, options, log }: NodeResources): Promise<void> {
     const api = nodeApi({ network: this.#network, log, stop: () => this.stop() }, this.#reports);
     this.#cleanup.add(await serveControl(runDir, api, log));
@@ -137,8 +143,8 @@ export class NodeAgent implements Running<Ready> {
   }
 
   /**
-   * flannel's DaemonSet may have no readiness probe, and then only an exit stops its rollout. A start that is merely slow
-   * goes on.
+   * Ends the start if an error still blocks it after `delayMs`; a start that is merely slow goes on. flannel's DaemonSet
+   * may have no readiness probe, and then only an exit stops its rollout.
    */
   #failIfBlockedAfter(delayMs: number): void {
     const check = (): void => {

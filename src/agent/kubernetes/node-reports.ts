@@ -80,7 +80,7 @@ export class NodeReports {
     return buildStatus(await this.state());
   }
 
-  /** Throws TsflannelError when the signal aborts. */
+  /** Waits until the node has reached `target`, and resolves with its status. Throws TsflannelError when the signal aborts. */
   async waitFor(target: Exclude<WaitTarget, 'quorum'>, signal: AbortSignal): Promise<Status> {
     if (target === 'healthy') return await waitUntilHealthy(this.#awaitedHost(), signal);
     const { network, isReady } = this.#node;
@@ -95,7 +95,10 @@ export class NodeReports {
     return status;
   }
 
-  /** Until the Nodes are known, an earlier agent's routes carry the traffic, and none of them is known to be stale. */
+  /**
+   * Lists the routes. Until the Nodes are known, an earlier agent's routes carry the traffic, and none of them is shown
+   * as stale.
+   */
   async routes(): Promise<readonly RouteEntry[]> {
     const { network } = this.#node;
     const routes = await listRoutes(network);
@@ -163,7 +166,7 @@ export class NodeReports {
     return { ...state, fault: dead && this.#outages.diagnose(dead) };
   }
 
-  /** Probes go to the base address of a subnet. flannel has that address only on a tunnel device. */
+  /** Whether a peer can reply to probes. They go to the base address of its subnet, which flannel has only on a tunnel device. */
   #repliesToProbes({ nodeId, attributes }: Lease): boolean {
     const hasDevice = attributes.backendType === 'vxlan' || attributes.wireguard !== undefined;
     return hasDevice || this.#node.source.nodeOf(nodeId)?.runsFlannel !== true;

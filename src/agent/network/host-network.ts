@@ -59,7 +59,7 @@ export class HostNetwork {
   readonly #parts = new Parts();
   #isEnabled = false;
 
-  /** Changes nothing before `setLeases` and `setEnabled`. The caller closes the resources last. */
+  /** Connects the parts, which change nothing before `setLeases` and `setEnabled`. The caller closes the resources last. */
   constructor(resources: NetworkResources, settings: HostNetworkOptions) {
     const { system, options, kernel, watcher, ruleChanges } = resources;
     const {
@@ -143,7 +143,7 @@ export class HostNetwork {
     return this.#parts.recheck();
   }
 
-  /** Returns true if these leases differ from the previous leases. */
+  /** Gives the data plane new leases. Returns true if they differ from the previous ones. */
   setLeases(snapshot: LeaseSnapshot<NetworkConfig>): boolean {
     this.watcher.setFamilies(networkFamilies(snapshot.config));
     this.watcher.setPeers(peerAddresses(snapshot.peers));

@@ -39,11 +39,11 @@ import { IP_PROTOCOL } from '../../linux/netlink/conntrack/conntrack.ts';
 import type { HostKernel, System } from '../../linux/system.ts';
 
 const CHECK_MS = 30_000;
-/** How long changes of the rules gather. Every start of a container makes some. */
+/** How long rule changes are collected before a check. Every start of a container causes some. */
 const RECHECK_MS = 5_000;
-/** The same while a drop is reported, or a path is not up. */
+/** The shorter delay while a drop is reported, or a path is not up. */
 const URGENT_MS = 1_000;
-/** How many peers stand for those whose paths work. */
+/** How many peers are checked as a sample of those whose paths work. */
 const SAMPLED_PEERS_MAX = 8;
 /** How many peers with a dead path are examined although their probes leave. The failure of a site has hundreds. */
 const DEAD_PEERS_MAX = 32;
@@ -194,7 +194,10 @@ export class OutputCheck extends PeriodicCheck {
     return { probes, ...tunnelDrops(reading.rules, outer, tunnel, isReply ? 'established' : 'new') };
   }
 
-  /** The way to the peer's announced address; null if one of the hosts has no address in this family. */
+  /**
+   * The addresses and interface of packets to the peer's announced address; null if either host has no address in this
+   * family.
+   */
   async #wayToHost({ linkSubnets }: Reading, peer: Lease, family: Family): Promise<Way | null> {
     const { dataPlane, kernel } = this.#options;
     const { host } = dataPlane;

@@ -63,7 +63,7 @@ export const install: CommandSpec = {
       ...(await ownerWarnings(node, program)),
     ];
     const { updateBootFilters } = await import('../../dataplane/firewall/drivers/boot-filter.ts');
-    // A host that has left its cluster may still have these, and no agent to update them.
+    // A host that has left its cluster may still have boot filters, and no agent to update them.
     await updateBootFilters().catch((error: unknown) => {
       notes.push(`Warning: cannot update the boot filter in ${dirname(UNIT_FILE)}: ${systemReason(error)}.`);
     });
@@ -82,7 +82,7 @@ export const install: CommandSpec = {
   },
 };
 
-/** The Debian package removes its unit itself, and needs only this part. */
+/** The option for the Debian package, which removes its unit itself, and needs only the notes about saved rulesets. */
 const SAVED_RULESETS = switchOption(
   'saved-rulesets',
   "remove nothing; only name the saved rulesets that contain tsflannel's rules",

@@ -69,12 +69,12 @@ function unverifiedPeers({ network, mustReply }: AwaitedHost, sinceMs: number): 
   return snapshot.peers.filter((peer) => !probedSubnets(peer).every(isSettled)).filter(mustReply);
 }
 
-/** A subnet has no path while its host announces no usable address in that family. */
+/** The subnets of a peer that are probed. A subnet has no path while its host announces no usable address in that family. */
 function probedSubnets(peer: Lease): readonly Cidr[] {
   return FAMILIES.flatMap((family) => leaseSide(peer, family)?.subnet ?? []);
 }
 
-/** Names the first error that `status` shows, or else the peers that have not replied. */
+/** The timeout error, which names the first error that `status` shows, or else the peers that have not replied. */
 function notHealthy(status: Status | undefined, unverified: readonly string[]): UserError {
   const problems = status === undefined ? [] : briefProblems(status);
   const noReply = {

@@ -70,7 +70,7 @@ export function ownHost({ options, watcher, dataPlane, nodeId }: HostNetwork): N
   };
 }
 
-/** Only a Raft replica knows when the lease expires. */
+/** This host's lease for `status`, without its expiry, which only a Raft replica knows. */
 export function ownLeaseStatus({ dataPlane: { snapshot }, watcher }: HostNetwork): LeaseStatus | null {
   if (snapshot === null || snapshot.own === null) return null;
   const { subnet, ipv6Subnet, attributes } = snapshot.own;
@@ -96,7 +96,10 @@ export async function examinePeers(
   ]);
 }
 
-/** False with the alloc backend, where other programs make the routes, and on a host without a subnet. */
+/**
+ * Whether this host probes its paths. It does not without a subnet, or with the alloc backend, where other programs
+ * create the routes.
+ */
 export function probesPaths({ dataPlane: { snapshot } }: HostNetwork): boolean {
   return snapshot !== null && snapshot.own !== null && snapshot.config.Backend.Type !== 'alloc';
 }

@@ -23,12 +23,12 @@ import { viewOfPeer, viewOfThisHost } from '../queries/host-view.ts';
 
 /** How long evidence is reused before the hosts are examined again. */
 const FRESH_MS = 2_000;
-/** How long evidence stands in while a new examination is slow. */
+/** How long earlier evidence is still used while a new examination is slow. */
 const USABLE_MS = 10_000;
 const ADDRESS_LOOKUP_MS = 2_000;
 const EXAMINATION_MS = 6_000;
 
-/** Without a cluster no other agent can be queried, and only this host is examined. */
+/** The parts that an examination uses. Without a cluster no other agent can be queried, and only this host is examined. */
 type Examiner = Pick<CoreParts, 'network'> & Partial<CoreParts>;
 
 interface Examination {

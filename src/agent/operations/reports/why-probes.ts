@@ -33,7 +33,7 @@ import { coveredHostProblems } from './covered-hosts.ts';
 import { leasesFor, pathsToSubnet } from './why-address.ts';
 
 const PING_MS = 1_000;
-/** Covers the SYN that the kernel repeats after one second. */
+/** The timeout of a test connection. It covers the SYN that the kernel repeats after one second. */
 const CONNECT_MS = 2_000;
 
 interface Probe extends Connection {
@@ -156,7 +156,7 @@ export async function listenersOfServer(
   return there.kind === 'view' ? there.view.listeners : undefined;
 }
 
-/** The first address that Docker gives to a container stands for any container of this host. */
+/** The first address that Docker gives to a container. It represents any container of this host. */
 function firstContainerOf(subnet: Cidr): Ip {
   return ipAdd(cidrBase(subnet), 2);
 }
@@ -199,7 +199,7 @@ async function probeLocal(inquiry: Inquiry): Promise<Results> {
   return { here, ...tried };
 }
 
-/** Null if an address of a named network cannot be probed. */
+/** Probes an address on another host, with the views of both hosts. Null if an address of a named network cannot be probed. */
 async function probeRemote(inquiry: Inquiry, peer: Lease): Promise<Results | null> {
   const { agent, own, from, isNamed } = inquiry;
   const [views, probed] = await Promise.all([
@@ -253,7 +253,10 @@ async function probeFromSlice(
   return { ping, port: { number: port, state } };
 }
 
-/** Each host is asked about the path by which the other one sends, which may differ by direction. */
+/**
+ * How this host and the peer treat the packets. Each is asked about the path by which the other sends, which may differ
+ * by direction.
+ */
 async function viewsOfBoth(inquiry: Inquiry, peer: Lease): Promise<Pick<WhyObservations, 'here' | 'there'>> {
   const { agent, snapshot, own, ip, from, port, signal } = inquiry;
   const packet = { src: from ?? firstContainerOf(own), dst: ip, ...(port && { port }) };
