@@ -110,12 +110,24 @@ export interface Drop {
 
 /** The drop that ends each base chain for this packet, if any. Drop rules that only may match, such as blocklists, are left out. */
 export function findDrops(ruleset: Ruleset, hooks: readonly Hook[], packet: Packet): readonly Drop[] {
-  return allWalks(ruleset, hooks, packet).flatMap((walk) => {
+  const walks = allWalks(ruleset, hooks, packet);
+  const drops = walks.flatMap((walk) => {
     const { base, rule, chain, path, undecided } = walk;
     if (rule === null) return [];
     const place = walk.place ?? base.placeOf(base.name);
     return { rule, base, chain, place, path, undecided, isCertain: !walk.possiblyAccepted };
   });
+
+  // A packet that a rule exempts from conntrack may pass by an accept for untracked packets.
+  const untracking = walks.flatMap(({ undecided }) => undecided).filter(isNotrack);
+  if (untracking.length === 0 || packet.state === 'untracked' || !hooks.includes('forward')) return drops;
+  const ofUntracked = findDrops(ruleset, hooks, { ...packet, state: 'untracked' });
+  if (ofUntracked.some(({ isCertain }) => isCertain)) return drops;
+  return drops.map((drop) => ({ ...drop, isCertain: false, undecided: [...untracking, ...drop.undecided] }));
+}
+
+function isNotrack({ action, text }: ForeignRule): boolean {
+  return action.kind === 'continue' && /\bnotrack\b/i.test(text);
 }
 
 /** The rules whose effect on this packet cannot be told, such as those for ports if its port is arbitrary. */
@@ -185,7 +197,7 @@ function step(walk: Walk, chain: string, certain: boolean, depth: number): boole
     if (action.kind !== 'continue') decidingRules += 1;
     const match = matchPacket(conditions, walk.packet);
     if (match === 'no') continue;
-    if (match === 'maybe' && action.kind !== 'continue') walk.undecided.push(rule);
+    if ((match === 'maybe' && action.kind !== 'continue') || isNotrack(rule)) walk.undecided.push(rule);
     const sure = certain && !mayHaveReturned && match === 'yes';
     const quote = walk.base.label + text;
     switch (action.kind) {

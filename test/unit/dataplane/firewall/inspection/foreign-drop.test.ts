@@ -222,6 +222,25 @@ describe('deliberate rules', () => {
     expect(codes(own('drop', ESTABLISHED, PINGS, ...rules), [B])).toEqual([WARNING]);
   });
 
+  const UNTRACKED = 'ct state established,untracked accept';
+  const raw = (rule: string): string =>
+    `table ip raw-rules {\n\tchain pre {\n\t\ttype filter hook prerouting priority raw; policy accept;\n\t\t${rule}\n\t}\n}\n`;
+
+  test.each([
+    ['the network', 'ip daddr 10.5.0.0/16 notrack', [UNTRACKED], []],
+    ['the network, beside accepted pings', 'ip daddr 10.5.0.0/16 counter notrack', [UNTRACKED, ICMP], []],
+    ['one port', 'udp dport 53 notrack', [UNTRACKED, ICMP], []],
+    ['other addresses', 'ip daddr 192.168.0.0/16 notrack', [UNTRACKED, ICMP], [ERROR]],
+    ['the network, without an accept', 'ip daddr 10.5.0.0/16 notrack', [ESTABLISHED, ICMP], [ERROR]],
+  ])('a policy is no error where untracked packets pass: notrack for %s', (_, rule, accepts, expected) => {
+    expect(codes(raw(rule) + own('drop', ...accepts), [B])).toEqual(expected);
+  });
+
+  test.each(['NOTRACK', 'CT --notrack'])("iptables' %s makes packets untracked too", (target) => {
+    const saved = `*raw\n:PREROUTING ACCEPT [0:0]\n-A PREROUTING -d 10.5.0.0/16 -j ${target}\nCOMMIT\n`;
+    expect(problem(own('drop', UNTRACKED, ICMP), saved)).toBeNull();
+  });
+
   test('a rule for an only peer does not hide the policy behind it', () => {
     const outbound = ['ct state established accept', 'iifname "docker0" accept'];
     expect(codes(own('drop', ...outbound, `ip saddr ${B} drop`), [B])[0]).toBe(ERROR);
