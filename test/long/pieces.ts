@@ -215,9 +215,10 @@ export const PIECES: readonly Piece[] = [
   {
     name: 'host-firewalls',
     description:
-      'the advice for closed ports on two interfaces; three hosts with NetworkManager and the newest firewalld',
+      'the advice for closed ports and closed output; three hosts with NetworkManager and the newest firewalld',
     longOnly: {
       'docker/closed-ports': ['unit/diagnose/host/closed-ports'],
+      'lab/scenarios/closed-output': ['unit/diagnose/host/closed-output', 'lab/scenarios/kube-subnet-mgr'],
       'docker/network-manager': ['unit/runtime/startup/network-manager'],
       'docker/network-manager-profiles': ['unit/runtime/startup/network-manager'],
     },
