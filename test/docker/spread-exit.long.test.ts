@@ -9,6 +9,7 @@ import { COMPOSE, CURRENT_COMPOSE } from '../support/docker/compose.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
 import { ENGINES } from '../support/docker/docker-engine.ts';
 import { box, SpreadProject } from '../support/docker/spread-project.ts';
+import { allowSsh } from '../support/docker/ssh-logins.ts';
 import type { Named } from '../support/lab/cluster.ts';
 import { useLab } from '../support/lab/use-lab.ts';
 import { unpackReleasedBuild } from '../support/releases/build.ts';
@@ -35,6 +36,7 @@ describe.each([
 
   useLab(async (lab) => {
     host = await composeHosts(lab, ENGINES.at(-1), ROUTER, true);
+    await allowSsh(host);
   });
 
   /** Its db has a named and an anonymous volume, and serves the rows of both. */
@@ -201,6 +203,40 @@ describe.each([
       await expectUndone(project, 'a');
     }
     expect(change).toBeGreaterThan(2);
+  });
+
+  test('during an unfinished move, --undo refuses, and --leave asks before it gives the move up', async () => {
+    const project = projectOf('moving');
+    await project.shell('b', 'docker compose up -d');
+    await fill(project, 'b');
+    const volumes = (): Promise<string> => project.shell('a', 'docker volume ls -q -f name=moving');
+    // The move is killed before it creates the container for the anonymous volume, whose copy is still staged.
+    expect(await isKilledAt(1, project, 'a', 'a --data-from b --yes')).toBe(true);
+    expect(await project.refusal('a', '--undo --yes')).toMatchObject(
+      refused('cannot-spread', 'has not finished'),
+    );
+    expect(await project.refusal('a', '--leave')).toMatchObject(refused('needs-yes', 'would be given up'));
+
+    expect(await volumes()).not.toBe('moving_data\n');
+    await project.shell('a', 'tsflannel spread --leave --yes');
+    expect(await volumes()).toBe('moving_data\n');
+    await expectLeft(project, 'a');
+    await project.shell('b', 'docker compose up -d');
+    expect(await project.exec('b', 'db', 'cat /data/rows')).toBe('named\n');
+  });
+
+  test('a host that has left gets the project back with its current data, and undoes the spread', async () => {
+    const project = projectOf('back');
+    await project.shell('a', 'docker compose up -d');
+    await project.shell('b', 'tsflannel spread b --data-from a --yes');
+    expect(await project.refusal('b', '--undo --yes')).toMatchObject(refused('cannot-spread', 'back-web-1'));
+    await project.shell('a', 'tsflannel spread --leave');
+    await fill(project, 'b');
+
+    await project.shell('a', 'tsflannel spread a --data-from b --yes');
+    await project.shell('b', 'tsflannel spread --leave');
+    await project.shell('a', 'tsflannel spread --undo');
+    await expectUndone(project, 'a');
   });
 
   test.each(releases)('both options work for the placements of %s', async (release) => {

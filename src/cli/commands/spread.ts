@@ -3,6 +3,7 @@ import type { CommandSpec } from '../command-tree.ts';
 import { switchOption, YES } from '../options.ts';
 import { leaveProject } from '../spread/exit/leave.ts';
 import { undoSpread } from '../spread/exit/undo.ts';
+import { lockProject } from '../spread/move/lock.ts';
 import { applyPlacement, DRY_RUN, PLACEMENT_EXAMPLES, PLACEMENT_OPTIONS, WAIT_MS } from '../spread/place.ts';
 import { usageError } from '../usage-errors.ts';
 
@@ -40,6 +41,8 @@ export const spread: CommandSpec = {
         `--${mode.name} takes no host or placement, because it acts on this host.`,
         `Run "tsflannel spread --${mode.name}" in the project's directory on the host that you mean.`,
       );
+    // A move that runs at the same time would lose its record.
+    await using _lock = flags.isOn(DRY_RUN) ? null : await lockProject(process.cwd());
     await (mode === LEAVE ? leaveProject(context) : undoSpread(context));
   },
 };

@@ -3,6 +3,8 @@ import { shortList } from '../../../lib/errors.ts';
 import { isAnonymousVolume } from '../../../runtime/containers/data-mounts.ts';
 import type { ComposeContainer } from '../docker.ts';
 import type { Facts } from '../facts.ts';
+import { abandonmentRisk, isSettled } from '../move/pending.ts';
+import type { PendingMove } from '../move/record.ts';
 import { writtenMounts } from '../orphans.ts';
 import { enabledServices, rejectConflicts } from '../placement.ts';
 import { reservableNetworks, whyUnprotected } from '../reservations.ts';
@@ -36,8 +38,12 @@ export interface LeavePlan {
   readonly notices: readonly string[];
 }
 
-/** `oneOffs` are the project's containers from `compose run`. Throws TsflannelError (exit 7) with all conflicts. */
-export function planLeave(facts: Facts, oneOffs: readonly ComposeContainer[]): LeavePlan {
+/** `oneOffs` are the project's containers from `compose run`. A pending `move` is given up. Throws TsflannelError (exit 7) with all conflicts. */
+export function planLeave(
+  facts: Facts,
+  oneOffs: readonly ComposeContainer[],
+  move: PendingMove | null,
+): LeavePlan {
   rejectConflicts(
     facts.otherProjects.map((project) => ({
       text: `Project ${project} runs from the same Compose file, so Compose would fail for it too.`,
@@ -52,7 +58,7 @@ export function planLeave(facts: Facts, oneOffs: readonly ComposeContainer[]): L
       mounts.filter(isAnonymousVolume).map(({ source: name, target }) => ({ name, container, target })),
     ),
     reservations: reservableNetworks(facts).map(({ name }) => name),
-    risks: dataRisks(facts),
+    risks: [...(move === null || isSettled(move, facts) ? [] : [abandonmentRisk(move)]), ...dataRisks(facts)],
     notices: unprotectedNotices(facts),
   };
 }

@@ -7,8 +7,10 @@ import { pollUntil } from '../../../lib/async/poll.ts';
 import type { Context } from '../../context.ts';
 import type { Docker } from '../docker.ts';
 import { disableCompose, overridePath, removePlacement } from '../files.ts';
+import { discardMove } from '../move/staging.ts';
 import { updateReservations } from '../reserve.ts';
 import { POLL_MS } from '../start.ts';
+import { confirmRisks } from '../steps.ts';
 import { sourceText } from '../storage.ts';
 import { type LeavePlan, planLeave } from './leave-plan.ts';
 import { dryRunReport } from './report.ts';
@@ -22,11 +24,11 @@ const RESERVATION_ADVICE: string =
 
 export async function leaveProject(context: Context): Promise<void> {
   const { output } = context;
-  const { run, files, facts, hasPlacement } = await readWholeProject(context);
+  const { run, files, facts, hasPlacement, move } = await readWholeProject(context);
   const { docker, thisHost } = run;
   const { placement, dockerNetworks } = facts;
   const project = placement.name;
-  const plan = planLeave(facts, await docker.containers(`project=${project}`, 'True'));
+  const plan = planLeave(facts, await docker.containers(`project=${project}`, 'True'), move);
   const changed =
     hasPlacement ||
     files.listedOverride !== overridePath(files, project) ||
@@ -36,7 +38,7 @@ export async function leaveProject(context: Context): Promise<void> {
 
   for (const notice of plan.notices) output.remark(notice);
   if (run.isDryRun) return output.report(dryRunReport(document, [...stepsOf(plan), ...keptLines(plan)]));
-  if (plan.risks.length > 0) await context.confirm(plan.risks.join('\n'));
+  await confirmRisks(context, plan.risks);
 
   await disableCompose(files, project);
   if (plan.containers.length > 0) {
@@ -47,6 +49,7 @@ export async function leaveProject(context: Context): Promise<void> {
   const { reservations } = plan;
   for (const warning of await updateReservations(docker, { placement, reservations }, RESERVATION_ADVICE))
     output.remark(warning);
+  if (move !== null) await discardMove(docker, files.placements, project, move);
   await removePlacement(files, project);
 
   const result = `Host ${thisHost} has left project ${project}. Compose now fails in this directory, so that it starts nothing on outdated data.`;

@@ -7,9 +7,11 @@ import type { Context } from '../../context.ts';
 import type { Docker } from '../docker.ts';
 import type { Facts } from '../facts.ts';
 import { removePlacement, restoreEnvFile } from '../files.ts';
+import { unfinishedConflict } from '../move/pending.ts';
 import { OVERRIDE_FILE } from '../override.ts';
-import { enabledServices } from '../placement.ts';
+import { enabledServices, rejectConflicts } from '../placement.ts';
 import { keysOf } from '../project.ts';
+import { confirmRisks } from '../steps.ts';
 import { readClaims, survey } from '../survey.ts';
 import { dryRunReport } from './report.ts';
 import { planUndo, requireOnlyHost, type UndoPlan } from './undo-plan.ts';
@@ -29,7 +31,7 @@ export async function undoSpread(context: Context): Promise<void> {
 
   for (const notice of plan.notices) output.remark(notice);
   if (run.isDryRun) return output.report(dryRunReport(document, stepsOf(plan)));
-  if (plan.risks.length > 0) await context.confirm(plan.risks.join('\n'));
+  await confirmRisks(context, plan.risks);
 
   for (const name of facts.leftovers) await run.docker.removeContainer(name);
   for (const name of plan.released) await run.docker.removeNetwork(name);
@@ -45,7 +47,8 @@ export async function undoSpread(context: Context): Promise<void> {
   output.report({ document, text: lines.join('\n') });
 }
 
-async function checkedPlan({ run, files, facts }: WholeProject): Promise<UndoPlan> {
+async function checkedPlan({ run, files, facts, move }: WholeProject): Promise<UndoPlan> {
+  if (move !== null) rejectConflicts([unfinishedConflict(move)]);
   const { placement, storage } = facts;
   const more = {
     claims: await readClaims(run, placement, []),
@@ -67,27 +70,18 @@ async function recreateAndStart(
   { placement, containers }: Facts,
   { recreated }: UndoPlan,
 ): Promise<void> {
-  const recreate = async (mode: string, services: readonly string[]): Promise<void> => {
+  const recreate = async (mode: string, isMeant: (service: string) => boolean): Promise<void> => {
+    const services = recreated.filter(isMeant);
     if (services.length > 0) await docker.compose(['up', mode, '--force-recreate', '--', ...services]);
   };
   const enabled = keysOf(enabledServices(placement));
-  await recreate(
-    '--no-start',
-    recreated.filter((key) => enabled.includes(key)),
-  );
+  await recreate('--no-start', (key) => enabled.includes(key));
   if (enabled.length > 0) await docker.compose(['up', '--detach']);
 
   // The services of inactive profiles keep their state.
-  const inactive = recreated.filter((key) => !enabled.includes(key));
   const running = containers.filter(({ state }) => state !== 'stopped').map(({ service }) => service);
-  await recreate(
-    '--detach',
-    inactive.filter((key) => running.includes(key)),
-  );
-  await recreate(
-    '--no-start',
-    inactive.filter((key) => !running.includes(key)),
-  );
+  await recreate('--detach', (key) => !enabled.includes(key) && running.includes(key));
+  await recreate('--no-start', (key) => !enabled.includes(key) && !running.includes(key));
 }
 
 function stepsOf({ recreated, released }: UndoPlan): readonly string[] {

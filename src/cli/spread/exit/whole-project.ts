@@ -1,7 +1,7 @@
 /** Collects the facts for `--leave` and `--undo`, which both look at the project as if all its services were on this host. */
 import { hostname } from 'node:os';
 import { dirname } from 'node:path';
-import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
+import { EXIT, TsflannelError } from '../../../lib/errors.ts';
 import { entriesOf } from '../../../lib/files/directory.ts';
 import type { Context } from '../../context.ts';
 import { DEFAULT_WAIT_MS } from '../../options.ts';
@@ -9,7 +9,7 @@ import { Docker } from '../docker.ts';
 import { projectOfOverride } from '../env-file.ts';
 import type { Facts } from '../facts.ts';
 import { overridePath, type ProjectFiles, readProjectFiles } from '../files.ts';
-import { readPendingMove } from '../move/record.ts';
+import { type PendingMove, readPendingMove } from '../move/record.ts';
 import { DRY_RUN } from '../place.ts';
 import { rejectConflicts } from '../placement.ts';
 import { type Spread, survey } from '../survey.ts';
@@ -20,6 +20,8 @@ export interface WholeProject {
   readonly facts: Facts;
   /** Whether this host has a placement of the project, or a part of one. */
   readonly hasPlacement: boolean;
+  /** An unfinished move of data to this host. */
+  readonly move: PendingMove | null;
 }
 
 /** Reads the project in the working directory. Fetches no image, and works without an agent. */
@@ -44,9 +46,9 @@ export async function readWholeProject(context: Context): Promise<WholeProject> 
   await run.docker.requireCompose();
   const facts = await survey({ ...run, isDryRun: true }, files);
   await requireSameProject(files, facts.placement.name);
-  await requireNoMove(files, facts.placement.name);
+  const move = await readPendingMove(files.placements, facts.placement.name);
   const hasPlacement = facts.earlierOverride !== '' || (await hasStoredFiles(files, facts.placement.name));
-  return { run, files, facts, hasPlacement };
+  return { run, files, facts, hasPlacement, move };
 }
 
 /** This host's name in the cluster; null if no agent runs, as after `tsflannel leave`. */
@@ -71,19 +73,6 @@ async function requireSameProject(files: ProjectFiles, name: string): Promise<vo
     {
       text: `This directory was spread as project ${listed}, but Compose now calls it ${name}.`,
       fix: `Set COMPOSE_PROJECT_NAME=${listed} in .env. If the directory is a copy for another project, take ${files.listedOverride} out of COMPOSE_FILE instead.`,
-    },
-  ]);
-}
-
-/** Refuses during a move, whose record lies beside the placement and may lead to the only complete copy. */
-async function requireNoMove({ placements }: ProjectFiles, project: string): Promise<void> {
-  const move = await readPendingMove(placements, project);
-  if (move === null) return;
-  const services = shortList(move.containers.map(({ service }) => service));
-  rejectConflicts([
-    {
-      text: `The move of ${services} from ${move.host} has not finished.`,
-      fix: `Run "${move.command}" to complete it.`,
     },
   ]);
 }

@@ -58,7 +58,7 @@ describe('.env after the undo', () => {
 });
 
 describe('--leave', () => {
-  const leave = (sample: Sample) => planLeave(factsOf({ line: 'a', db, ...sample }), []);
+  const leave = (sample: Sample) => planLeave(factsOf({ line: 'a', db, ...sample }), [], null);
   const perHost = { ...db, labels: { 'io.tsflannel.volumes': 'per-host' } };
 
   test.each<[string, Sample, boolean]>([
