@@ -154,7 +154,7 @@ function isFileError(error: unknown): error is NodeJS.ErrnoException & { readonl
 }
 
 function fileError(error: NodeJS.ErrnoException & { readonly path: string }): UserError {
-  const text = `${error.path} is invalid: ${systemReason(error)}.`;
+  const text = `Cannot use ${error.path}: ${systemReason(error)}.`;
   return error.code === 'EACCES' || error.code === 'EPERM'
     ? userError('permission-denied', EXIT.failed, text, 'Run the command as root, for example with sudo.')
     : userError('unusable-file', EXIT.failed, text, 'Correct this, then run the command again.');
