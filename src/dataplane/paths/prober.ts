@@ -255,11 +255,11 @@ export class Prober implements Disposable {
     const isPinged = socket.send(to, encodeRequest(family, echo));
     const isAsked =
       asksAgent && this.agentProbes?.send(to, PATH_TRAITS[kind].probes, { ...echo, isReply: false });
-    if (!isPinged && !isAsked) {
-      if (socket.isFiltered) this.#filtered.add(`${subnet} ${kind}`);
-      return;
-    }
-    this.#filtered.delete(`${subnet} ${kind}`);
+    const hasLeft = isPinged || isAsked;
+    if (!hasLeft && socket.isFiltered) this.#filtered.add(`${subnet} ${kind}`);
+    else this.#filtered.delete(`${subnet} ${kind}`);
+    if (!hasLeft) return;
+
     this.#options.counters(kind).sent += 1;
     this.#awaited.set(sequence, { id, kind, subnet, identifier, nonce, length: echo.length });
     const [oldest] = this.#awaited.keys();

@@ -21,7 +21,7 @@ export function peerProblems(agent: AgentState): readonly Problem[] {
   ];
 }
 
-/** Whether a fault of this host may stand for unexamined peers. Its rules for outgoing packets are known for every peer. */
+/** Whether a fault of this host may stand for unexamined peers. Its rules for outgoing packets are checked by peer. */
 function mayHitOtherPeers(fault: PeerFault): boolean {
   return !('peer' in fault || 'drops' in fault || 'isOutgoing' in fault);
 }

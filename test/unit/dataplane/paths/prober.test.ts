@@ -28,6 +28,8 @@ class FakeSocket implements ProbeSocket {
   readonly sent: Sent[] = [];
   readonly #waiting: Received[] = [];
   closed = false;
+  /** Why no message leaves; null if they do. */
+  obstacle: 'firewall' | 'no-route' | null = null;
 
   constructor(options: ProbeSocketOptions) {
     this.options = options;
@@ -35,7 +37,11 @@ class FakeSocket implements ProbeSocket {
 
   send(to: Ip, message: Buffer): boolean {
     this.sent.push({ to, message: Buffer.from(message) });
-    return true;
+    return this.obstacle === null;
+  }
+
+  get isFiltered(): boolean {
+    return this.obstacle === 'firewall';
   }
 
   received(): readonly Received[] {
@@ -133,6 +139,16 @@ describe.each([4, 6] as const)('an IPv%i probe reply', (family: Family) => {
 
   const state = (): string | undefined => prober.peers.get(subnet)?.paths[0]?.evidence.state;
   const answers = (): number | undefined => prober.peers.get(subnet)?.paths[0]?.evidence.repliesSinceUp;
+
+  test('is missed because of the firewall only while that is what stops the probes', async () => {
+    const filteredBy = async (obstacle: FakeSocket['obstacle']): Promise<readonly string[]> => {
+      for (const socket of sockets) socket.obstacle = obstacle;
+      await vi.advanceTimersByTimeAsync(60_000);
+      return [...prober.filtered];
+    };
+    expect(await filteredBy('firewall')).toEqual([`${subnet} direct`]);
+    expect(await filteredBy('no-route')).toEqual([]);
+  });
 
   test('is accepted if it echoes the request', async () => {
     expect(probe().to).toBe(peer);
