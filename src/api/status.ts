@@ -47,6 +47,8 @@ const traits = looseObject({
   udpPorts: optional(array(integer(0))),
   /** The purposes of the outgoing packets that this host's firewall drops, such as `probes`. */
   purposes: optional(array(string)),
+  /** What a failure of the firewall's tools costs. Unlike their message, it stays the same from one attempt to the next. */
+  effect: optional(string),
   /** The host on which the advice is to run `recover`, now or if another host is lost. */
   recoverOn: optional(looseObject({ host: string, isLearner: boolean })),
   /** For `history-diverged`: whether the two states were compared, and whether this host applies no more changes. */

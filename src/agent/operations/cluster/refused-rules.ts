@@ -53,8 +53,8 @@ export async function checkConfigRules(
     await agent.extras.names?.flush();
   };
   await untilAborted(apply(), signal);
-  // The tool's message follows the colon. It may differ for the same cause, as in a line number.
-  const featureOf = ({ text }: Problem): string | undefined => text.split(': ')[0];
+  // A warning has a code for its feature alone. A failure has the code of the tool's error.
+  const featureOf = ({ code, traits }: Problem): string => traits?.effect ?? code;
   const added = refusedRuleProblems(agent).find((one) => !before.map(featureOf).includes(featureOf(one)));
   if (added === undefined) return;
   throw refused(

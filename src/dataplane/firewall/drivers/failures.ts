@@ -14,8 +14,9 @@ export class Failures {
   /** Records an error. `effect` names the feature and what becomes of it, without a full stop. */
   add(effect: string, error: unknown): Problem {
     const refusal = refusalOf(error);
-    const failure = problemFromError({ ...refusal, text: `${effect}: ${refusal.text}` });
-    this.#problems.set(failure.text, failure);
+    const text = `${effect}: ${refusal.text}`;
+    const failure = { ...problemFromError({ ...refusal, text }), traits: { effect } };
+    this.#problems.set(text, failure);
     return failure;
   }
 

@@ -6,6 +6,8 @@ import {
 } from '../../../../../src/agent/operations/cluster/refused-rules.ts';
 import { problem } from '../../../../../src/api/problems/catalogue.ts';
 import type { Problem } from '../../../../../src/api/status.ts';
+import { Failures } from '../../../../../src/dataplane/firewall/drivers/failures.ts';
+import { EXIT, TsflannelError } from '../../../../../src/lib/errors.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { becomes } from '../../../../support/eventually.ts';
 import { errorOf, errorWith } from '../../../../support/expect-errors.ts';
@@ -150,11 +152,20 @@ describe('firewall rules that this host refuses', () => {
     ).toEqual([RELAY]);
   });
 
-  test("fail a change only if they are new, whatever the tool's message", async () => {
-    const operation = operationWith([RELAY]);
-    await checkConfigRules(operation, [{ ...RELAY, text: 'Cannot relay: line 2' }], 1);
-    expect(await errorOf(checkConfigRules(operation, [{ ...RELAY, text: 'Other: line 1' }], 1))).toEqual(
-      errorWith('firewall-refused', 1, RELAY.text, RELAY.fix),
+  test('do not fail a change if they are known, whatever their words', async () => {
+    await expect(
+      checkConfigRules(operationWith([RELAY]), [{ ...RELAY, text: 'Relaying is off. Line 2' }], 1),
+    ).resolves.toBeUndefined();
+  });
+
+  test("fail a change if they are of another feature, whatever the tool's message", async () => {
+    const failure = (effect: string, text: string): Problem =>
+      new Failures().add(effect, TsflannelError.of('firewall-refused', EXIT.failed, text, 'Upgrade nft.'));
+    const operation = operationWith([], [failure('IPv4: no masquerade', 'line 1')]);
+
+    await checkConfigRules(operation, [failure('IPv4: no masquerade', 'line 2')], 1);
+    expect(await errorOf(checkConfigRules(operation, [failure('IPv4: no isolation', 'line 1')], 1))).toEqual(
+      errorWith('firewall-refused', 1, 'no masquerade: line 1', 'Upgrade nft.'),
     );
   });
 
