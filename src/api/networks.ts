@@ -148,6 +148,8 @@ const networkHost = looseObject({
   reason: nullable(string),
   /** True if the reason is that the host's firewall tools or kernel have refused the network's rules. Otherwise left out. */
   rulesRefused: optional(boolean),
+  /** True if the host can neither inspect nor change its networks, because that feature has failed. Otherwise left out. */
+  featureFailed: optional(boolean),
   /** The host's containers on the network; null if they are not known. */
   containers: nullable(array(networkContainer)),
   ...findingFields,

@@ -42,7 +42,7 @@ import { queryAll } from '../../cluster/queries/query-host.ts';
 import { listServices } from '../../extras/service-list.ts';
 import { checkNetworkRules } from '../cluster/refused-rules.ts';
 import { change, newestState, type Operation, stateAfterChange } from '../operation.ts';
-import { FEATURE_FAILED, queryNetworkHost, queryRangesInUse } from '../queries/network-queries.ts';
+import { queryNetworkHost, queryRangesInUse } from '../queries/network-queries.ts';
 import { differenceError, isSameValue } from './differences.ts';
 import { exceptionError, reopeningNotices } from './egress.ts';
 import type { RangeInUse } from './network-ranges.ts';
@@ -297,7 +297,7 @@ export async function removeNetwork(
   const isBusy = (host: NetworkHost): boolean =>
     host.state === 'removing'
       ? host.reason === null
-      : host.state !== 'removed' && host.state !== 'unreachable' && host.reason !== FEATURE_FAILED;
+      : host.state !== 'removed' && host.state !== 'unreachable' && !host.featureFailed;
   const hosts = await stateOnHosts(operation, state, removed, isBusy);
   // The range is free for the next command only after the hosts' confirmations.
   const confirming = hosts.filter((host) => host.state === 'removed').map(({ node }) => node.id);
@@ -339,9 +339,9 @@ function removalError({ name }: NamedNetwork, hosts: readonly NetworkHost[], yes
   return userError('needs-yes', EXIT.unsafe, risks.join(' '), 'Add --yes to remove the network anyway.');
 }
 
-function whyUnknown({ state, reason }: NetworkHost): string {
+function whyUnknown({ state, featureFailed }: NetworkHost): string {
   if (state === 'unreachable') return 'not responding';
-  return reason === FEATURE_FAILED ? 'its feature "named networks" has failed' : 'Docker is not responding';
+  return featureFailed ? 'its feature "named networks" has failed' : 'Docker is not responding';
 }
 
 /** The state of a network on each host. Queries a host again while `isBusy` holds, until the command's deadline. */

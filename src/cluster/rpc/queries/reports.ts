@@ -94,6 +94,7 @@ export const networkReport = openObject({
   state: oneOf(...LOCAL_NETWORK_STATES, 'unknown'),
   reason: nullable(sentence),
   rulesRefused: optional(boolean),
+  featureFailed: optional(boolean),
   ...findingFields,
   containers: nullable(
     list(openObject({ name: sentence, address: nullable(ip), running: boolean }), NETWORK_CONTAINERS_MAX),

@@ -39,6 +39,15 @@ test('a stopped container needs --yes', async () => {
 test.each([
   ['not responding', unreachable],
   ['Docker is not responding', () => ({ state: 'no-docker', reason: null, containers: null })],
+  [
+    'its feature "named networks" has failed',
+    () => ({ state: 'failed', reason: 'Any words.', featureFailed: true, containers: null }),
+  ],
+  // The response of agents up to 1.2.0.
+  [
+    'its feature "named networks" has failed',
+    () => ({ state: 'failed', reason: 'The feature "named networks" has failed.', containers: null }),
+  ],
 ])('a host with unknown containers needs --yes: %s', async (cause, respond) => {
   using _ = respondWith(nas, 'network-state', respond);
   expect(await errorOf(remove())).toMatchObject({
