@@ -16,6 +16,7 @@ import { FAMILIES, type Family, ipFamily } from '../../../lib/net/ip.ts';
 import { listTables } from '../../../linux/firewall/exec.ts';
 import { isMatchable } from '../../../linux/firewall/interface-names.ts';
 import { anyOf, FAMILY_WORDS } from '../../../linux/firewall/nft/nft-text.ts';
+import { HostFiles } from '../../../linux/foreign-files.ts';
 import { acceptRaKey, FORWARDING } from '../../../linux/proc/sysctl.ts';
 import type { System } from '../../../linux/system.ts';
 import { type EngineInfo, readEngineInfo } from '../../../runtime/engine/engine.ts';
@@ -30,6 +31,7 @@ import { isOff, usesNftables } from '../../../runtime/startup/setting-values.ts'
 import { foundFile } from '../../network/resources.ts';
 
 const TABLE = 'no-lan-routing';
+const SYSCTL_DIRECTORY = '/etc/sysctl.d';
 /** How long a Docker that hangs may delay the removal. */
 const DOCKER_TIMEOUT_MS = 3_000;
 
@@ -44,7 +46,10 @@ export async function forwardingNotices(
 ): Promise<readonly string[]> {
   const records = new Records(foundFile(runDir), system.sysctls);
   const { sysctls } = await records.readFound();
-  const families = FAMILIES.filter((f) => FORWARDING[f] in sysctls && isUsedByDocker(f, interfaces));
+  const atBoot = await bootSettings(new HostFiles(system.root));
+  const families = FAMILIES.filter(
+    (f) => FORWARDING[f] in sysctls && atBoot.get(FORWARDING[f]) !== '1' && isUsedByDocker(f, interfaces),
+  );
   const [first] = families;
   const unit = new DockerUnit(system.root);
   // A file of Docker that cannot be read must not stop the removal.
@@ -67,6 +72,17 @@ export async function forwardingNotices(
     'END',
   ];
   return [lines.join('\n')];
+}
+
+/** The sysctls that the administrator sets at each boot, by their path. The last assignment of a key counts. */
+async function bootSettings(files: HostFiles): Promise<ReadonlyMap<string, string>> {
+  const settings = new Map<string, string>();
+  for (const name of await files.names(SYSCTL_DIRECTORY)) {
+    const text = name.endsWith('.conf') ? await files.text(join(SYSCTL_DIRECTORY, name)) : null;
+    for (const [, key = '', value = ''] of text?.matchAll(/^[ \t]*-?([\w./]+)[ \t]*=[ \t]*(\S+)/gm) ?? [])
+      settings.set(key.replaceAll('.', '/'), value);
+  }
+  return settings;
 }
 
 /** Whether Docker uses an address family. docker0 always has IPv4, even if it does not exist yet. */

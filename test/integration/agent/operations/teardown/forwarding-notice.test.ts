@@ -24,6 +24,21 @@ test.each<[string, object, Readonly<Record<string, string>>, boolean]>([
   ],
   ['does not check forwarding', NFTABLES, { [DAEMON_JSON]: '{"ip-forward": false}' }, false],
   [
+    'finds forwarding on at the next boot',
+    NFTABLES,
+    { '/etc/sysctl.d/10-a.conf': 'net.ipv4.ip_forward = 1\n' },
+    false,
+  ],
+  [
+    'finds it turned off again by a later file',
+    NFTABLES,
+    {
+      '/etc/sysctl.d/10-a.conf': 'net.ipv4.ip_forward=1\n',
+      '/etc/sysctl.d/20-b.conf': 'net/ipv4/ip_forward=0\n# net.ipv4.ip_forward=1\n',
+    },
+    true,
+  ],
+  [
     'has the advised drop-in',
     NFTABLES,
     { [UNIT]: '[Service]\nExecStartPre=sysctl -w net.ipv4.ip_forward=1\n' },
