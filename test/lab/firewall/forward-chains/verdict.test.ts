@@ -2,7 +2,7 @@
  * The verdict of `status` on a foreign forward chain agrees with real packets. The examined host has one peer on the direct
  * path and one behind VXLAN. TSFLANNEL_TEST_RELEASE examines a release instead of this build.
  */
-import { afterAll, expect, test } from 'vitest';
+import { afterAll, expect, onTestFinished, test } from 'vitest';
 import { Random } from '../../../../raft/sim/random.ts';
 import type { Family } from '../../../../src/lib/net/ip.ts';
 import { eventually, until } from '../../../support/eventually.ts';
@@ -94,10 +94,7 @@ test.each([4, 6] as const)(
   `over IPv%i, status has no error where all traffic passes, and one where no TCP or UDP does (seed ${SEED})`,
   { timeout: TIMEOUT_MS },
   async (family) => {
-    await shell('nft "table inet marker; delete table inet marker"');
-    await until('all traffic passes without a chain', async () =>
-      (await tryTraffic(local, remotes, family)).every(({ hasPassed }) => hasPassed),
-    );
+    await awaitOpenTraffic(family);
     const random = new Random(SEED + family);
     const chains = [...KNOWN, ...Array.from({ length: CHAINS[family] }, () => generateChain(random))];
     const own: Trial[] = [];
@@ -114,6 +111,17 @@ test.each([4, 6] as const)(
   },
 );
 
+test('status has no error where a drop policy lets all traffic pass untracked', async () => {
+  await shell(`nft 'table ip untracked {
+    chain raw { type filter hook prerouting priority raw; ip saddr 10.5.0.0/16 ip daddr 10.5.0.0/16 notrack; }
+    chain forward { type filter hook forward priority 0; policy drop; ip protocol icmp accept; ct state untracked accept; }
+  }'`);
+  onTestFinished(() => shell('nft delete table ip untracked'));
+
+  await awaitOpenTraffic(4);
+  expect(await errorsOf(4)).toEqual([]);
+});
+
 test(`where some traffic passes, status has an error only if ${REFERENCE} has one`, {
   timeout: TIMEOUT_MS,
 }, async () => {
@@ -129,6 +137,14 @@ test(`where some traffic passes, status has an error only if ${REFERENCE} has on
   }
   expect(newErrors.map(describeTrial)).toEqual([]);
 });
+
+/** Removes the marker of `errorsOf`, and waits until all traffic passes. */
+async function awaitOpenTraffic(family: Family): Promise<void> {
+  await shell('nft "table inet marker; delete table inet marker"');
+  await until('all traffic passes', async () =>
+    (await tryTraffic(local, remotes, family)).every(({ hasPassed }) => hasPassed),
+  );
+}
 
 function examine(chain: Chain, family: Family): Promise<Trial> {
   return under(chain, family, async () => {
