@@ -41,7 +41,7 @@ export interface PacketQuery {
 export const tcpPort = integer(1, 65_535);
 
 export const LISTENERS_MAX = 16;
-/** The TCP sockets on which a container listens. Of those on loopback, only the ones on an examined port. */
+/** The TCP sockets on which a container listens. Sockets on loopback are listed only for an examined port. */
 export const listeners = list(openObject({ address: ip, port: tcpPort }), LISTENERS_MAX);
 export type Listeners = ReturnType<typeof listeners>;
 
@@ -61,11 +61,11 @@ export const whyFields = {
   ip,
   from: nullable(ip),
   port: optional(tcpPort),
-  /** The address that the sender gets for this name replaces `ip`. */
+  /** A name to examine. The address that the sender gets for it replaces `ip`. */
   name: optional(text(/^[\w.-]{1,253}$/)),
   /** The short id of the sender. `from` does not tell a sidecar from its owner. */
   client: optional(text(/^[\w.-]{1,64}$/)),
-  /** In place of `port`. The restrictions are evaluated for it, and a ping is sent. */
+  /** A UDP port, in place of `port`. The restrictions are evaluated for it, and a ping is sent. */
   udpPort: optional(tcpPort),
 };
 
@@ -155,7 +155,7 @@ export const hostView = openObject({
   conntrack: optional(openObject({ entries: integer(0, 2 ** 32), limit: integer(1, 2 ** 32) })),
   /** The TCP port for which the firewall was evaluated; left out for a ping. */
   port: optional(tcpPort),
-  /** Those of the container at the examined address and port; left out if they are unknown. */
+  /** The listening sockets of the container at the examined address and port; left out if they are unknown. */
   listeners: optional(listeners),
   /** Which interface of the host has the address `seenAt` of the query. */
   seenOn: optional(oneOf('uplink', 'other-interface', 'none')),

@@ -66,7 +66,7 @@ export type ProblemCode = keyof typeof DEFINITIONS;
 type Cause = ProblemCode | keyof typeof ERROR_PROBLEMS;
 export type FactsOf<Code extends ProblemCode> = (typeof DEFINITIONS)[Code]['examples'][number];
 
-/** The annotation makes an unknown code in `explainedBy` a compile error. */
+/** The definitions by code. The type annotation makes an unknown code in `explainedBy` a compile error. */
 const CATALOGUE: { readonly [Code in ProblemCode]: Definition<FactsOf<Code>, Cause> } = DEFINITIONS;
 
 const ORIGINS = new WeakMap<Problem, { readonly code: ProblemCode; readonly facts: FactsOf<ProblemCode> }>();
@@ -98,15 +98,16 @@ export function problem<Code extends ProblemCode>(
 }
 
 /**
- * Most parts do not know their platform. Whoever collects their problems has them written again from their facts. That
- * takes the object that `problem` returned: a copy, or a problem from an agent's JSON, stays as it is.
+ * Words a problem again from its facts, in the terms of a platform, because most parts of the agent do not know
+ * theirs. `found` must be the object that `problem` returned: a copy, or a problem from an agent's JSON, stays as it
+ * is.
  */
 export function inTermsOf(terms: PlatformTerms, found: Problem): Problem {
   const origin = ORIGINS.get(found);
   return origin === undefined ? found : problem(origin.code, origin.facts, terms);
 }
 
-/** Like `inTermsOf`, this takes the object that `problem` returned. It is false for any other. */
+/** Whether a problem's fix needs a running agent. False unless `found` is the object that `problem` returned. */
 export function fixNeedsAgent(found: Problem): boolean {
   const origin = ORIGINS.get(found);
   return origin !== undefined && needsAgent(origin.code, origin.facts);

@@ -7,7 +7,7 @@ import { define, list } from './definition.ts';
 import { isFirewalldRule } from './firewalld.ts';
 import { iptablesPosition, keepAdvice, nftPosition, type RulePlace } from './rule-place.ts';
 
-/** The packets that one accept lets out. */
+/** The packets that one accept rule lets out. */
 export interface Accept {
   readonly family: Family;
   /** The destinations; null for any. */
@@ -41,7 +41,7 @@ export interface ClosedOutput {
   readonly drops: readonly (OutgoingDrop & { readonly purpose: Purpose })[];
 }
 
-/** The advice for further packets follows when these are accepted. */
+/** The most commands in one advice. The advice for further packets follows when these are accepted. */
 const COMMANDS_MAX = 16;
 
 const DROPPED_PINGS = {

@@ -15,18 +15,18 @@ export interface Opening {
   readonly iface: string;
   /** The senders; null if their addresses are unknown or may change. */
   readonly from: Cidr | null;
-  /** Set if they send from the container network, as for forwarded ports. Other senders then never need the ports. */
+  /** Set if the senders use the container network, as for forwarded ports. Other senders then never need the ports. */
   readonly isTransit?: true;
   readonly ports: readonly Port[];
 }
 
 /** What drops the packets, as far as that decides how to open the ports. */
 export type Obstacle =
-  /** `sourceZones` take senders by address, and might get the hosts instead of `zone`. */
+  /** A zone of firewalld. `sourceZones` select senders by address, and might apply to the hosts instead of `zone`. */
   | { readonly kind: 'firewalld'; readonly zone: string; readonly sourceZones: readonly string[] }
   /** A rich rule or a policy, which an open port does not override. */
   | { readonly kind: 'firewalld-rule'; readonly rule: string }
-  /** `isDenied` if a rule of the user drops them, and not the default policy. */
+  /** ufw. `isDenied` is true if a user's rule drops the packets, and not the default policy. */
   | { readonly kind: 'ufw'; readonly isDenied: boolean }
   | { readonly kind: 'rule'; readonly rule: string; readonly place: RulePlace };
 
@@ -35,7 +35,7 @@ export interface ClosedPorts {
   readonly openings: readonly Opening[];
 }
 
-/** The advice for further senders follows when these are permitted. */
+/** The most openings in one advice. The advice for further senders follows when these are permitted. */
 const OPENINGS_MAX = 8;
 
 const OPENINGS: readonly Opening[] = [
@@ -113,7 +113,8 @@ function closedText({ obstacle, openings }: ClosedPorts): string {
 }
 
 /**
- * The start of a sentence for a firewall whose rules are unknown, such as another host's or a cloud's.
+ * Starts the advice to open a port in a firewall whose rules are unknown, such as another host's or a
+ * cloud's.
  *
  * @example openPort('UDP port 8472 on db-1', ['web-1'])
  */
@@ -124,7 +125,7 @@ export function openPort(portAndPlace: string, sources: readonly string[]): stri
 /** The sources of a port that every host needs. */
 export const OTHER_HOSTS: readonly string[] = ["the cluster's other hosts"];
 
-/** The commands for a firewall of this host. */
+/** The advice, with commands, that opens the ports in a firewall of this host. */
 export function openingAdvice({ obstacle, openings: all }: ClosedPorts): string {
   const openings = all.slice(0, OPENINGS_MAX);
   switch (obstacle.kind) {
@@ -141,7 +142,10 @@ export function openingAdvice({ obstacle, openings: all }: ClosedPorts): string 
   }
 }
 
-/** Names ports, because firewalld knows tsflannel's service only if its file was installed before the last reload. */
+/**
+ * The commands that open the ports in a firewalld zone. They name ports, because firewalld knows tsflannel's service
+ * only if its file was installed before the last reload.
+ */
 function zoneAdvice(zone: string, sourceZones: readonly string[], openings: readonly Opening[]): string {
   const options = openings.flatMap(({ from, ports }) =>
     ports.map(({ protocol, port }) =>
@@ -155,7 +159,7 @@ function zoneAdvice(zone: string, sourceZones: readonly string[], openings: read
   return `${advice} If the other hosts are sources of another zone (${list(sourceZones)}), name that zone instead.`;
 }
 
-/** firewalld also permits a slash in the name of a zone. */
+/** A zone's name for a command. Like `commandWord`, but firewalld also permits a slash. */
 function zoneWord(zone: string): string {
   return /^[\w/-]+$/.test(zone) ? zone : 'ZONE';
 }

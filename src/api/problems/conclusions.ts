@@ -14,7 +14,7 @@ export interface Place {
   readonly side: Side;
 }
 
-/** A rule in one of the runtime's own chains or tables. DOCKER-USER is the administrator's. */
+/** Matches a rule in one of the runtime's own chains or tables. DOCKER-USER is the administrator's. */
 const RUNTIME_RULE: RegExp =
   /-A (DOCKER(?!-USER)|NETAVARK)|\b(docker-bridges|netavark)\b|! -i (br-|tsfl-|docker)\S+ -j DROP/;
 
@@ -71,7 +71,7 @@ export const CAUSES = {
       `A foreign route on ${host} diverts the packets: ${dst}${nextHop}.`,
       `Find it with "ip route show table all ${dst}" on ${host}, and remove it. A Docker network or another program may be using part of the container network.`,
     ),
-  /** `port`: the TCP port that was examined; null for a ping. */
+  /** A firewall rule drops the packets. `port` is the TCP port that was examined; null for a ping. */
   firewall: ({ host, side }: Place, rule: string, port: number | null): Conclusion =>
     cause(
       `firewall-${side}`,
@@ -214,7 +214,10 @@ export function unknown(text: string, fix: string): Conclusion {
   return { kind: 'unknown', code: 'unknown', text, fix };
 }
 
-/** For a cause whose fix opens something. That fix is left out, because it would not help before the further obstacle is gone. */
+/**
+ * Adds a further obstacle to a cause whose fix opens something. That fix is left out, because it would not help before
+ * the further obstacle is gone.
+ */
 export function withFurtherObstacle(first: Conclusion, further: Conclusion): Conclusion {
   const text = `${first.text} That is not the only obstacle. ${further.text}`;
   return { ...first, text, fix: `${further.fix} Then run this command again.` };

@@ -75,7 +75,7 @@ function errorsFirst(a: Problem, b: Problem): number {
   return Number(b.severity === 'error') - Number(a.severity === 'error');
 }
 
-/** Where no host seems to be off, a fault of the network is the likelier reason for a missing quorum. */
+/** Moves network faults before `no-quorum`. Where no host seems to be off, they are the likelier reason for it. */
 function networkFaultsBeforeQuorum(problems: readonly Problem[]): readonly Problem[] {
   const place = problems.findIndex(({ code }) => code === 'no-quorum');
   if (place < 0) return problems;
@@ -92,7 +92,7 @@ const NETWORK_FAULTS: readonly string[] = [
   'docker-network-covers-host',
 ];
 
-/** For each cause, whether another problem ends with that cause's step. */
+/** For each cause, a test of whether its fix also ends another problem, which is then folded into the cause. */
 const FOLDS: Readonly<Record<string, (cause: Problem, other: Problem, status: Status) => boolean>> = {
   'no-quorum': followsNoQuorum,
   'voter-missing': followsAbsence,
@@ -113,7 +113,7 @@ function followsNoQuorum(cause: Problem, other: Problem, status: Status): boolea
     return (
       lacksCause(other) && isAbout(cause, other) && quorumStep(cause.peers ?? [], status).starts === 'hosts'
     );
-  // This one repeats the error of a write, with its advice to recover.
+  // This problem repeats the error of a write, with its advice to recover.
   if (other.code === 'names-not-shared') return traitsOf(other).cause === 'no-quorum';
   return other.code === 'no-lease' || followsAbsence(cause, other);
 }
@@ -127,7 +127,7 @@ function followsAbsence(cause: Problem, other: Problem): boolean {
   return (other.code === 'containers-stale' || other.code === 'udp-blocked') && isAbout(cause, other);
 }
 
-/** A path that the closed ports cut has their commands as its advice. */
+/** Whether the other problem is about UDP ports that the cause closes, so that opening them fixes both. */
 function followsClosedPorts(cause: Problem, other: Problem): boolean {
   if (other.code !== 'peer-down' && other.code !== 'udp-blocked') return false;
   const { udpPorts: closed = [] } = traitsOf(cause);
@@ -144,14 +144,17 @@ function closesPorts({ code }: Problem): boolean {
   return Object.hasOwn(CLOSED_PORT_PROBLEMS, code);
 }
 
-/** Closed ports are only a warning, until they stand for the errors of lost paths. */
+/**
+ * Adds the unreachable hosts to a warning about closed ports. It then replaces their errors, and so becomes
+ * an error.
+ */
 function withCutOffHosts(closed: Problem, cutOff: readonly Problem[]): Problem {
   const hosts = cutOff.flatMap(({ peers = [] }) => peers);
   if (hosts.length === 0) return closed;
   return { ...closed, severity: 'error', text: `${closed.text} Containers cannot reach ${list(hosts)}.` };
 }
 
-/** A lease that cannot be renewed reports the missing quorum a second time, as an error without `peers`. */
+/** Whether the problem is a second `no-quorum`. A lease that cannot be renewed reports one without `peers`. */
 function repeatsNoQuorum({ code, peers }: Problem, all: readonly Problem[]): boolean {
   return code === 'no-quorum' && !peers && all.some((other) => other.code === code && other.peers);
 }
@@ -188,7 +191,10 @@ function identityOf(problem: Problem): string {
   return `${problem.code} ${hosts.length > 0 ? hosts.join() : problem.text}`;
 }
 
-/** The report that knows most, with a sentence for each other host that has halted. */
+/**
+ * Merges the hosts' reports of a mutual problem: the one that knows most, plus a sentence for each other
+ * halted host.
+ */
 function mergeMutual(reports: readonly [HostProblem, ...HostProblem[]]): Problem {
   const best = reports.find(({ problem }) => traitsOf(problem).isCompared) ?? reports[0];
   const halted = reports.filter(({ name, problem }) => name !== best.name && traitsOf(problem).isHalted);

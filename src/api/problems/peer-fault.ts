@@ -49,16 +49,19 @@ interface Faults extends NatFaults {
     direction: 'in' | 'out';
     /** The address of the host at the other end; null if it may change. */
     other: Ip | null;
-    /** What that firewall closes, which only its own host knows. Empty if the rule singles out the tunnel. */
+    /** The ports that the firewall closes, which only its own host knows. Empty if the rule singles out the tunnel. */
     closed: readonly ClosedPorts[] | null;
     /** The drops of the outgoing packets, which only its own host knows. */
     drops?: readonly OutgoingDrop[];
   };
   /** A local network of the container runtime has the peer's address. See covered-hosts.ts. */
   'address-covered': { host: string } & Description;
-  /** `isOutgoing`: the rule drops the probes that this host sends, and no packets of containers. */
+  /** A rule drops the probes. With `isOutgoing` it drops those that this host sends, and no packets of containers. */
   'probe-rule': { host: string; rule: string; isOutgoing?: true };
-  /** `isLocal`: `seenAt` is on an interface of the host; null if its agent is too old to say. */
+  /**
+   * A host announces one address and is seen at another. `isLocal`: `seenAt` is on an interface of the host;
+   * null if its agent is too old to say.
+   */
   'wrong-address': {
     host: string;
     other: string;
@@ -67,7 +70,10 @@ interface Faults extends NatFaults {
     seenAt: Ip;
     isLocal: boolean | null;
   };
-  /** `suspect`: a rule on one of the hosts that may be what drops the packets. */
+  /**
+   * The tunnel's packets are lost between the hosts. `suspect`: a rule on one of the hosts that may be what
+   * drops the packets.
+   */
   'tunnel-blocked': Blocked & {
     tunnel: TunnelPort;
     nat: readonly NatHost[];
@@ -76,7 +82,10 @@ interface Faults extends NatFaults {
     suspect: { host: string; rule: string } | null;
   };
   'direct-blocked': Blocked;
-  /** Only pings were tried, so either they or all packets are dropped. `tunnel` is null if none is possible. */
+  /**
+   * The pings between the hosts get no reply. Only pings were tried, so either they or all packets are dropped.
+   * `tunnel` is null if none is possible.
+   */
   'no-ping-reply': Blocked & {
     tunnel: TunnelPort | null;
     /** The rule of the peer that drops its replies, if that is known. */

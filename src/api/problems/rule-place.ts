@@ -2,18 +2,18 @@
 import type { Family } from '../../lib/net/ip.ts';
 import { commandWord } from './definition.ts';
 
-/** Where an accept overrides a drop, and no rule before that drop. */
+/** The place in a chain where an accept overrides a drop, but no rule before that drop. */
 export interface RulePlace {
   /** `nft`, or a command such as `ip6tables-legacy`. */
   readonly tool: string;
-  /** In nftables, with its family: `inet filter`. */
+  /** The table. In nftables it includes the family: `inet filter`. */
   readonly table: string;
   readonly chain: string;
   /** The number of rules before the drop; null if the chain's policy drops. */
   readonly index: number | null;
 }
 
-/** The command up to the rule itself. */
+/** The start of the iptables command that adds a rule at this place. */
 export function iptablesPosition(place: RulePlace): string {
   const chain = commandWord(place.chain, 'CHAIN');
   const table = place.table === 'filter' ? '' : ` -t ${place.table}`;
@@ -21,7 +21,7 @@ export function iptablesPosition(place: RulePlace): string {
   return `${place.tool} -w${table} ${position}`;
 }
 
-/** The command up to the rule itself. */
+/** The start of the nft command that adds a rule at this place. */
 export function nftPosition(place: RulePlace): string {
   const chain = [...place.table.split(' '), place.chain].map((name) => commandWord(name, 'NAME')).join(' ');
   return place.index === null ? `nft add rule ${chain}` : `nft insert rule ${chain} index ${place.index}`;
