@@ -22,18 +22,18 @@ type Client = Pick<LocalContainer, 'name' | 'isRunning' | 'addresses' | 'usesDoc
 type Way = Pick<OutgoingPacket, 'src' | 'dst' | 'out'>;
 
 export interface ResponseFacts {
-  /** Null while the rules are unknown. */
+  /** This host's firewall rules for an address family; null while they are unknown. */
   readonly rules: (family: Family) => Ruleset | null;
   readonly networks: readonly Pick<EngineNetwork, 'device' | 'subnets'>[];
   /** The resolvers of containers that have none of their own. */
   readonly resolvers: readonly Ip[];
-  /** The address from which Docker forwards their queries; null if it sends them from the containers. */
+  /** The address from which Docker forwards the containers' queries; null if it sends them from the containers. */
   readonly forwardedFrom: Ip | null;
   /** Whether the containers query their gateway, as with Podman. */
   readonly hasDnsOnBridges: boolean;
 }
 
-/** Null if no response is certain to be dropped. */
+/** The problem for the containers whose DNS responses are dropped; null if no response is certain to be dropped. */
 export function droppedResponses(clients: readonly Client[], facts: ResponseFacts): Problem | null {
   const ways = clients
     .filter(({ isRunning }) => isRunning)
@@ -52,7 +52,10 @@ export function droppedResponses(clients: readonly Client[], facts: ResponseFact
   });
 }
 
-/** The ways of the responses, one for each family in which the container has a resolver. That resolver is their source. */
+/**
+ * The source, destination and interface of a container's responses, for each family in which it has a resolver. That
+ * resolver is their source.
+ */
 function waysOf({ addresses, usesDockerDns, dnsServers }: Client, facts: ResponseFacts): readonly Way[] {
   const [first] = addresses;
   if (first === undefined) return [];
@@ -74,7 +77,10 @@ function waysOf({ addresses, usesDockerDns, dnsServers }: Client, facts: Respons
   return ways.length > 0 ? ways : wayOverBridge(first, null, facts);
 }
 
-/** The way from a resolver to a container's address; none if its network is unknown. The gateway stands in for null. */
+/**
+ * The way from a resolver to a container's address; none if its network is unknown. If `server` is null, the resolver
+ * is the network's gateway.
+ */
 function wayOverBridge(dst: Ip, server: Ip | null, { networks }: ResponseFacts): readonly Way[] {
   const hasAddress = (subnet: EngineNetwork['subnets'][number]): boolean => cidrContains(subnet, dst);
   const network = networks.find(({ subnets }) => subnets.some(hasAddress));
