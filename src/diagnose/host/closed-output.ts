@@ -33,7 +33,7 @@ export interface Way {
 
 /** What this host's firewall does to the packets of one path. */
 export interface PathDrops {
-  /** Empty unless no kind of probe can leave. */
+  /** The drops of the probes; empty unless no kind of probe can leave. */
   readonly probes: Drops;
   /** The drops of the tunnel's outgoing packets. */
   readonly tunnel: Drops;
@@ -45,7 +45,7 @@ export interface PathDrops {
 export interface DropsToPeer {
   /** The path in use. */
   readonly kind: PathKind | null;
-  /** Its drops; undefined if it has not been checked. */
+  /** The drops on that path; undefined if it has not been checked. */
   readonly path: PathDrops | undefined;
   readonly agent: Drops;
 }

@@ -11,17 +11,20 @@ import { type FirewallFinding, findClosedPorts } from './closed-ports.ts';
 import { parseIpsetEntries } from './formats.ts';
 import type { InboundTraffic } from './inbound-traffic.ts';
 
-/** A larger set, such as a blocklist, counts as unknown. */
+/** The most entries that are read from an ipset. A larger set, such as a blocklist, counts as unknown. */
 const SET_ENTRIES_MAX = 1_024;
 const SETS_MAX = 16;
 const SOURCE_SET = /(?<= saddr )@([\w.-]+)/;
 
 export interface FirewallReader extends Pick<System, 'networkInterfaces'> {
-  /** Throws TsflannelError if a tool is missing or fails. */
+  /** Reads the firewall rules of one family. Throws TsflannelError if a tool is missing or fails. */
   readonly readRules: (family: Family) => Promise<Ruleset>;
 }
 
-/** Finds nothing if the rules cannot be read, which the agent reports by itself. */
+/**
+ * Finds the ports that are closed to other hosts; none if the rules cannot be read, which the agent reports
+ * by itself.
+ */
 export async function readClosedPorts(
   inbound: readonly InboundTraffic[],
   areIfacesAssumed: boolean,
@@ -39,7 +42,10 @@ export async function readClosedPorts(
   return findClosedPorts(inbound, { rules, linkSubnets: linkSubnets(reader), areIfacesAssumed });
 }
 
-/** A zone's sources may be in a set, whose elements the listing lacks. This writes them into the rules. */
+/**
+ * Writes the entries of firewalld's ipsets into its rules, because a zone's sources may be in a set, whose
+ * elements the listing lacks.
+ */
 async function withIpsets(rules: Ruleset, files: HostFiles): Promise<Ruleset> {
   const isOfFirewalld = ({ table }: NftChain): boolean => table === FIREWALLD_TABLE;
   const texts = rules.nftables.filter(isOfFirewalld).flatMap((chain) => chain.rules);

@@ -55,7 +55,7 @@ export interface Outage {
   readonly relays?: readonly RelayCandidate[];
   /** What this host's firewall drops of its own packets to the peer. */
   readonly outgoing?: DropsToPeer;
-  /** Null until the hosts have been examined. */
+  /** What the examination of both hosts has found; null until they have been examined. */
   readonly evidence: PeerEvidence | null;
 }
 

@@ -31,7 +31,10 @@ function isOutage(fault: PeerFault | null): fault is PeerFault {
   return fault !== null && !(fault.kind === 'probe-rule' && fault.isOutgoing);
 }
 
-/** One problem for all peers. It explains why their paths are down, and why their votes are missing. */
+/**
+ * One problem for all peers to which this host has no route. It explains why their paths are down, and their
+ * votes missing.
+ */
 function missingRoutes(peers: readonly AgentPeerState[]): readonly Problem[] {
   const faults = peers.flatMap(({ fault, drained, removed }) =>
     fault?.kind === 'no-route' && !drained && !removed ? fault : [],
@@ -40,7 +43,10 @@ function missingRoutes(peers: readonly AgentPeerState[]): readonly Problem[] {
   return first ? [problem('no-route-to-host', { ...first, peers: faults.map(({ peer }) => peer) })] : [];
 }
 
-/** A drained host may be off. If it runs and has no path, it reports that itself. */
+/**
+ * The problem of a drained peer that is unavailable. It may be off; if it runs and has no path, it reports
+ * that itself.
+ */
 function maintenance({ raft }: AgentState, peer: AgentPeerState): Problem | null {
   const { id, name, fault, isLearnerMissing } = peer;
   const isVoterMissing = raft?.missingVoters.some((voter) => voter.id === id);
@@ -49,7 +55,10 @@ function maintenance({ raft }: AgentState, peer: AgentPeerState): Problem | null
     : null;
 }
 
-/** `ownFault` is a fault that was found on this host. It also stands for the peers that were not examined. */
+/**
+ * The problem of a peer that is unreachable, or whose agent is. `ownFault` is a fault that was found on this
+ * host. It also stands for the peers that were not examined.
+ */
 function reachability(peer: AgentPeerState, ownFault: PeerFault | null): Problem | null {
   const { name, fault } = peer;
   if (!isOutage(fault)) {

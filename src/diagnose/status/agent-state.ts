@@ -24,7 +24,7 @@ export interface AgentRaftState {
 /** What the voters report about their connections. */
 export interface VotingState {
   readonly failureTolerance: number;
-  /** Set if that is lower only because a change of the voters is incomplete. */
+  /** Set if the tolerance is lower only because a change of the voters is incomplete. */
   readonly limitedByChange?: true;
   /** The names of each pair of running voters without a session. */
   readonly disconnected: readonly (readonly string[])[];
@@ -35,7 +35,7 @@ export interface VotingState {
 export interface BlockedHost extends NodeRef {
   readonly address: string;
   readonly port: number;
-  /** `requested`: a learner that a user wants to vote. */
+  /** The host's role. `requested`: a learner that a user wants to vote. */
   readonly role: 'voter' | 'requested' | 'learner';
   readonly from: readonly string[];
 }
@@ -72,7 +72,7 @@ export interface AgentState
   readonly clusterId: string | null;
   /** The Raft state; null with `kubernetes`, and while the replica is down, such as with a damaged database. */
   readonly raft: AgentRaftState | null;
-  /** Left out if the voters were not asked. */
+  /** What the voters report about their connections; left out if they were not queried. */
   readonly voting?: VotingState | undefined;
   /** The MTU of this host's interface. */
   readonly linkMtu: number | null;

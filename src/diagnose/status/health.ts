@@ -92,11 +92,11 @@ export function assess(agent: AgentState): {
 } {
   const isolates = ({ code }: Problem): boolean => entryOf(code)?.isolatesHost === true;
   const isolation = agent.problems.filter(isolates);
-  // A second database takes writes for as long as it runs.
+  // A split database is listed first, because both copies keep taking writes.
   const urgent = agent.problems.filter(
     ({ code, severity }) => code === 'service-data-split' && severity === 'error',
   );
-  // These name the recovery plan, and explain much of what follows.
+  // The problems whose advice is the recovery plan come early, because they explain much of what follows.
   const outside = agent.problems.filter(({ code }) => RECOVERY_PLAN_CODES.includes(code));
   const leading = [...urgent, ...isolation, ...outside];
   const found = [

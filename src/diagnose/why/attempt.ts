@@ -23,7 +23,7 @@ import { fixedAddressFault, withoutRoute } from './sender-faults.ts';
 
 type WayOf<Kind> = Extract<Way, { readonly kind: Kind }>;
 
-/** The causes for which no exception to the egress rules is the way out. */
+/** The causes that take precedence over an egress denial, because no exception to the egress rules would fix them. */
 const BEFORE_EGRESS: readonly string[] = [
   'networks-isolated',
   'foreign-route',
@@ -151,7 +151,10 @@ function fromForwardingProbes({ facts, way, isProbed }: Attempt): Conclusion {
   return concludeForwarding(facts, path);
 }
 
-/** `behind` is the conclusion without the egress rules, which the host's own probes do not meet. */
+/**
+ * The conclusion with the egress rules, which the host's own probes do not meet. `behind` is the conclusion
+ * without them.
+ */
 function consideringEgress(host: HostState, attempt: Attempt, behind: Conclusion): Conclusion {
   const { way, facts } = attempt;
   const denial = forwardingDenial(host, attempt);
@@ -171,7 +174,10 @@ function forwardingDenial(
   return egressDenial(host, limitOn(way.topology, way.route.endpoint), connection);
 }
 
-/** A denial must not pass for proof that the sender's whole project is confined. */
+/**
+ * Adds to a denial that the project's own networks stay open, so that it is not taken as proof that the whole
+ * project is confined.
+ */
 function withOpenNetworks(denial: Conclusion, { topology, route }: WayOf<'forwarding'>): Conclusion {
   const { named } = route.endpoint;
   const { project } = identify(route.endpoint);

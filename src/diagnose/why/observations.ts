@@ -24,7 +24,7 @@ import type { ResolvConf } from './resolv-conf.ts';
 
 export interface Observations extends Origin {
   readonly request: Params<'why'>;
-  /** Null if the request has no name that the sender resolves. */
+  /** What DNS would do with the request's name; null if the request has no name that the sender resolves. */
   readonly query: Query | null;
   /** What the name leads to; or else the requested address, unless there is no reason to examine it. */
   readonly destinations: readonly Destination[];
@@ -35,7 +35,7 @@ export interface Observations extends Origin {
 /** Where the examined connection starts. */
 export interface Origin {
   readonly host: HostState;
-  /** Null without `--from`, and if the runtime does not list the container. */
+  /** The sending container; null without `--from`, and if the runtime does not list it. */
   readonly sender: Sender | null;
 }
 
@@ -44,14 +44,14 @@ export interface HostState {
   readonly networks: readonly NetworkOnHost[];
   readonly ranges: ContainerNetworks;
   readonly catalog: Catalog | null;
-  /** On all of its interfaces. */
+  /** The addresses on all of this host's interfaces. */
   readonly addresses: readonly { readonly ip: Ip; readonly prefixLength: number }[];
   readonly brokenBridges: readonly BrokenBridge[];
   readonly environment: NetworkEnvironment;
   /** Whether br_netfilter shows IPv4 packets within a bridge to the firewall. */
   readonly filtersBridges: boolean;
   readonly firewalld: StrictForwarding;
-  /** By the id of each named network. */
+  /** The state of each named network's restrictions, by its id. */
   readonly enforcement: ReadonlyMap<string, Enforcement>;
   /** By the id of each named network, the command that gives this host access; null if it has access. */
   readonly accessCommands: ReadonlyMap<string, string | null>;
@@ -74,7 +74,10 @@ export interface Sender {
   readonly resolvConf: ResolvConf | null;
   /** The values of `--dns`, or else those of daemon.json. */
   readonly dnsServers: readonly Ip[];
-  /** Set if its upstream resolver does not deny the requested name in a search domain that comes first. */
+  /**
+   * Set if its upstream resolver does not return NXDOMAIN for the requested name in a search domain that
+   * comes first.
+   */
   readonly search?: { readonly fault: SearchFault; readonly isAlpine: boolean };
 }
 
@@ -86,7 +89,7 @@ export interface Query {
   readonly addresses: readonly Ip[];
   /** Set if the sender's host serves no DNS, so that no change to the sender would help. */
   readonly dnsOff: Conclusion | null;
-  /** What in the sender's set-up keeps it from getting any. */
+  /** What in the sender's set-up keeps it from getting any address. */
   readonly obstacle: Pick<Problem, 'text' | 'fix'> | null;
   /** The host's search domains, without those in which the name is known to have an address. */
   readonly harmlessDomains: readonly string[];
@@ -96,7 +99,7 @@ export interface Query {
 
 export interface Destination {
   readonly service: WhyAnswer['service'];
-  /** One for each examined replica of the service, or else for the address itself. */
+  /** One attempt for each examined replica of the service, or else for the address itself. */
   readonly attempts: readonly Attempt[];
 }
 
@@ -112,7 +115,7 @@ export interface Location {
 export interface Attempt extends Location {
   readonly connection: Connection;
   readonly way: Way;
-  /** False if no probe was needed, or none could be sent. */
+  /** Whether the address was probed; false if no probe was needed, or none could be sent. */
   readonly isProbed: boolean;
   /** Set if kube-proxy translates the address. */
   readonly isKubernetesService?: boolean;
@@ -123,14 +126,23 @@ export interface Attempt extends Location {
   readonly listeners?: Listeners;
 }
 
-/** `none`: the runtime gave the sender no route. `lost`: it did, but the route is gone. `custom`: the sender has its own. */
+/**
+ * Why a sender has no usable route. `none`: the runtime gave the sender no route. `lost`: it did, but the route is
+ * gone. `custom`: the sender has its own.
+ */
 export type NoRoute = 'none' | 'lost' | 'custom';
 
 export type Way =
   | { readonly kind: 'unrouted'; readonly sender: Sender; readonly reason: NoRoute }
-  /** `subnet` is this host's part of the address's network. There is no route without a known sender. */
+  /**
+   * The packet stays on a network of the cluster. `subnet` is this host's part of the address's network.
+   * There is no route without a known sender.
+   */
   | { readonly kind: 'cluster'; readonly route: Route | null; readonly subnet: Cidr | null }
-  /** `path` is an errno if the kernel does not route the packet, and null on a network without a bridge. */
+  /**
+   * The packet goes to a local network, to the host or through its gateway. `path` is an errno if the kernel
+   * does not route the packet, and null on a network without a bridge.
+   */
   | {
       readonly kind: 'forwarding';
       readonly topology: Topology;
