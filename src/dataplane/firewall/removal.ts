@@ -68,7 +68,7 @@ export class Removal {
     this.#parts = parts;
   }
 
-  /** Throws TsflannelError. */
+  /** Removes the rules and restores the sysctls, and returns what has to stay. Throws TsflannelError. */
   async removeAll(keepsTunnelClosed: boolean): Promise<FirewallRemains> {
     const { tables, families, isolation, records, interfaces } = this.#parts;
     const before = await records.readFound();
@@ -186,7 +186,10 @@ async function removeRules(
   );
 }
 
-/** A host with only Docker gets the policy that Docker would have set. Any other keeps the routing filter. */
+/**
+ * What restricts forwarding after the removal. A host with only Docker gets the policy that Docker would have
+ * set. Any other keeps the routing filter.
+ */
 function filterThatStays(
   f: Family,
   interfaces: HostInterfaces,

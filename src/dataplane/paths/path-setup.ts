@@ -20,7 +20,7 @@ import { type LocalAddresses, lacksLocalProof, nextHop } from './next-hop.ts';
 interface PathTraits {
   /** What messages call the path, after "the". */
   readonly name: string;
-  /** Two kinds may share their probe routing only if no peer has both. */
+  /** How the path's probes are routed. Two kinds may share that only if no peer has both. */
   readonly probes: ProbeRouting;
 }
 
@@ -55,7 +55,7 @@ interface PossiblePath extends Endpoint {
 interface ImpossiblePath {
   readonly kind: PathKind;
   readonly possible: false;
-  /** False if the configuration rules this path out; users are then not told that it is missing. */
+  /** Whether the configuration asks for this path. If not, users are not told that it is missing. */
   readonly wanted: boolean;
   /** Why the path is not possible, as a clause for users. */
   readonly reason: string;
@@ -109,7 +109,7 @@ export interface PathInput {
   readonly linkMtu: number;
   readonly peer: Lease;
   readonly side: LeaseSide;
-  /** Undefined until the route to the peer has been looked up. */
+  /** Whether the peer is on this host's L2; undefined until the route to it has been looked up. */
   readonly lookup: DirectLookup | undefined;
   readonly reach?: Reach;
 }

@@ -205,7 +205,7 @@ export class PeerPaths implements AsyncDisposable {
     };
   }
 
-  /** To be called once the first routes are in the kernel. The probes of a large cluster wait for that. */
+  /** Takes note that the first routes are in the kernel. The probes of a large cluster wait for that. */
   noteRoutes(): void {
     this.#prober.noteRoutes();
   }

@@ -65,7 +65,7 @@ export interface ProbeCounters {
 }
 
 export class Prober implements Disposable {
-  /** Null without `agentProbeSockets`. */
+  /** The sender and receiver of agent probes; null without `agentProbeSockets`. */
   readonly agentProbes: AgentProbes | null;
   readonly #options: ProberOptions;
   readonly #table: PathTable;
@@ -97,7 +97,7 @@ export class Prober implements Disposable {
     return this.#filtered;
   }
 
-  /** See `PathTable.takeReviewed`. */
+  /** The peers whose paths, selection or MTUs may have changed since the last call. */
   takeReviewed(): ReadonlyMap<Cidr, ProbedPeer> {
     return this.#table.takeReviewed();
   }
@@ -126,8 +126,8 @@ export class Prober implements Disposable {
   }
 
   /**
-   * To be called once the first routes are in the kernel. In a large cluster that takes seconds, and no probe is sent before:
-   * all paths would count as dead, and those of idle peers would not be probed again for minutes.
+   * Takes note that the first routes are in the kernel. In a large cluster that takes seconds, and no probe is sent
+   * before: all paths would count as dead, and those of idle peers would not be probed again for minutes.
    */
   noteRoutes(): void {
     if (this.#awaitsRoutes) this.#arm(0);
@@ -217,8 +217,9 @@ export class Prober implements Disposable {
   }
 
   /**
-   * In IPv6 the probed address is an anycast address, so the reply has the source of its route. On a peer without `fwmark_reflect`,
-   * which a pod cannot set, that may be the containers' direct route, whose source is the peer's own address.
+   * Whether a reply comes from the probed peer. In IPv6 the probed address is an anycast address, so the reply has the
+   * source of its route. On a peer without `fwmark_reflect`, which a pod cannot set, that may be the containers' direct
+   * route, whose source is the peer's own address.
    */
   #isFromPeer(from: Ip, subnet: Cidr): boolean {
     if (from === cidrBase(subnet)) return true;
@@ -226,7 +227,10 @@ export class Prober implements Disposable {
     return ipFamily(from) === 6 && direct?.possible === true && direct.via === from;
   }
 
-  /** The sender is not compared: an agent replies from its new subnet to a probe of its draining one. */
+  /**
+   * Accepts an agent's reply. Its sender is not compared: an agent replies from its new subnet to a probe of
+   * its draining one.
+   */
   #onAgentReply({ sequence, nonce, length }: AgentProbe): void {
     // If the ping has a reply too, that one counts.
     this.#onReadable();

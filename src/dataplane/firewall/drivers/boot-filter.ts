@@ -82,13 +82,13 @@ abstract class DropInFile {
     if (existsSync(this.#oldRulesetPath)) await rm(this.#oldRulesetPath, { force: true });
   }
 
-  /** Looked up each time, because the snap may be installed while the agent runs. */
+  /** The container runtime. It is looked up each time, because the snap may be installed while the agent runs. */
   protected get runtime(): Runtime {
     if (this.#isPodman) return PODMAN;
     return usesSnap(this.#root) ? DOCKER_SNAP : DOCKER;
   }
 
-  /** Up to version 0.2.0 the rules were in this file. */
+  /** The path of the separate file that held the rules up to version 0.2.0. */
   get #oldRulesetPath(): string {
     return this.path.replace(/\.conf$/, '.nft');
   }
@@ -101,7 +101,7 @@ export class BootFilter extends DropInFile {
     super(root, 'tsflannel-guard', DOCKER);
   }
 
-  /** Idempotent. */
+  /** Writes the drop-in for these bridges. Idempotent. */
   write(openBridges: readonly string[]): Promise<void> {
     return this.install({
       comment: `# Created by tsflannel: blocks external hosts from the Docker network "tsflannel" while no agent runs, because Docker
@@ -125,7 +125,7 @@ export class SubnetBootFilter extends DropInFile {
     super(root, 'tsflannel-filter6', DOCKER);
   }
 
-  /** Idempotent. Removes the drop-in if there are no subnets. */
+  /** Writes the drop-in, or removes it if there are no subnets. Idempotent. */
   async write(filtered: readonly FilteredSubnet[]): Promise<void> {
     const [table] = subnetFilterTables(filtered);
     if (table === undefined) return void (await this.remove());
@@ -154,7 +154,7 @@ class RestrictionsBootFilter extends DropInFile {
     this.#table = table;
   }
 
-  /** Idempotent. Removes the drop-in if there are no tables. */
+  /** Writes the drop-in, or removes it if there are no tables. Idempotent. */
   async write(tables: readonly Table[]): Promise<void> {
     if (tables.length === 0) return void (await this.remove());
     await this.install({
@@ -179,7 +179,10 @@ class ProjectsBootFilter extends RestrictionsBootFilter {
 
 /** Loads the bridge filter, for the bridges of all named networks. */
 export class NetworksBootFilter extends DropInFile {
-  /** A drop-in of its own, so that a kernel which refuses those tables still gets the bridge filter. */
+  /**
+   * The restrictions have their own drop-in, so that a kernel which refuses their tables still gets the
+   * bridge filter.
+   */
   readonly restrictions: RestrictionsBootFilter;
   readonly projects: RestrictionsBootFilter;
 
@@ -196,7 +199,7 @@ export class NetworksBootFilter extends DropInFile {
     return await super.remove();
   }
 
-  /** Idempotent. Without `vxlan`, the drop-in keeps the tunnel that it names. */
+  /** Writes the drop-in. Idempotent. Without `vxlan`, the drop-in keeps the tunnel that it names. */
   async write(vxlan?: VxlanId | null): Promise<void> {
     const tunnel = vxlan === undefined ? findVxlanId(await this.readRuleset()) : vxlan;
     await this.install({
@@ -229,7 +232,7 @@ async function removeIfEmpty(directory: string): Promise<void> {
   await rmdir(directory).catch(() => undefined);
 }
 
-/** Empty for a file that is missing or cannot be read, which is then replaced. */
+/** The text of a file. Empty for one that is missing or cannot be read, which is then replaced. */
 async function readText(path: string): Promise<string> {
   return new TextDecoder().decode(await readFileBounded(path, FILE_BYTES_MAX).catch(() => undefined));
 }

@@ -29,7 +29,7 @@ export interface Ruleset {
   readonly nftables: readonly NftChain[];
   /** Why some rules may be missing; left out if all were read. */
   readonly unreadable?: string;
-  /** Set if that is because nft crashes on a table. */
+  /** Set if rules are missing because nft crashes on a table. */
   readonly hasNftCrashed?: true;
   /** The tables of iptables-nft that only nft can list. iptables-legacy may have others of the same names. */
   readonly nativeTables?: readonly string[];
@@ -102,7 +102,7 @@ export interface Drop {
   readonly place: RulePlace;
   /** The jumps that lead to the rule, and the rule itself; empty for a policy. */
   readonly path: readonly ForeignRule[];
-  /** False if an earlier rule that cannot be interpreted may accept the packet. */
+  /** Whether the packet certainly gets here. False if an earlier rule that cannot be interpreted may accept it. */
   readonly isCertain: boolean;
   /** The earlier rules whose effect on the packet could not be told. */
   readonly undecided: readonly ForeignRule[];
