@@ -2,7 +2,8 @@
 # Prints the directory of the release that has this clone's sources, and first builds it unless out/ has it.
 # It builds with Node and npm on Linux, or else in Docker. All other output goes to standard error.
 set -eu
-CDPATH='' cd -- "$(dirname -- "$0")/../.."
+unset CDPATH # cd would print the directory
+cd -- "$(dirname -- "$0")/../.."
 
 IMAGE=node:24
 DURATION='This takes a few minutes, and is needed only once for these sources.'

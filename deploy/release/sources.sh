@@ -2,7 +2,7 @@
 # Prints one checksum of the files that a release is built from. It is the same on Linux, on macOS and in Git Bash, and
 # needs no Git.
 set -eu
-cd "$(dirname "$0")/../.."
+CDPATH='' cd "$(dirname "$0")/../.."
 export LC_ALL=C
 sha256='shasum -a 256'
 ! command -v sha256sum >/dev/null || sha256=sha256sum

@@ -68,7 +68,7 @@ beforeEach(() => {
   });
 });
 
-const options = () => ({ cwd: clone, env: { PATH: join(clone, 'bin'), HOME: clone } });
+const options = () => ({ cwd: clone, env: { PATH: join(clone, 'bin'), HOME: clone, CDPATH: '.' } });
 const install = (line = 'deploy/install-over-ssh.sh a'): Promise<RunResult> =>
   tryRun(['sh', ...line.split(' ')], options());
 const calls = (): readonly string[] => readFileSync(join(clone, 'calls'), 'utf8').match(/.+/g) ?? [];
