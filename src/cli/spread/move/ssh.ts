@@ -1,7 +1,7 @@
 /** Runs commands on another host with the user's own `ssh`, all over one login. */
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
-import { Duplex } from 'node:stream';
+import { Duplex, Writable } from 'node:stream';
 import { settlesWithin } from '../../../lib/async/deadline.ts';
 import { EXIT, messageOf, TsflannelError } from '../../../lib/errors.ts';
 import { shellWord } from '../../../lib/text/shell-word.ts';
@@ -57,7 +57,11 @@ export class Ssh implements Disposable {
     session.on('error', (error) => complain(messageOf(whyUnavailable('ssh', error) ?? error)));
     const ended = new Promise((resolve) => session.on('close', resolve));
     this.#lastEnd = ended;
-    const stream = Duplex.from({ readable: session.stdout, writable: session.stdin });
+    // Node closes the input of a process that has ended. That must not destroy the stream, whose output may be unread.
+    const input = new Writable({
+      write: (chunk, _, done) => session.stdin.write(chunk, () => done()),
+    }).on('close', () => session.stdin.end());
+    const stream = Duplex.from({ readable: session.stdout, writable: input });
     return stream.on('close', () => void settlesWithin(ended, EXIT_WAIT_MS).then(() => session.kill()));
   }
 
