@@ -6,6 +6,7 @@ import { COMPOSE_LABEL, type Docker } from '../docker.ts';
 import { overridePath } from '../files.ts';
 import { OVERRIDE_FILE } from '../override.ts';
 import { type Placement, rejectConflicts } from '../placement.ts';
+import { updateReservations } from '../reserve.ts';
 import { sourceText } from '../storage.ts';
 import { readUserFile, writeUserFile } from '../user-file.ts';
 import type { Mover } from './check.ts';
@@ -38,8 +39,11 @@ export async function installCopies(run: Mover, journal: Journal): Promise<void>
   // An anonymous volume is created with its container, and filled from the image.
   const anonymous = move.parts.filter(({ kind }) => kind === 'anonymous');
   const services = [...new Set(anonymous.map(({ service }) => service))];
-  if (services.length > 0)
+  if (services.length > 0) {
+    // The containers may need a network whose name was reserved while their data was elsewhere.
+    await updateReservations(docker, plan);
     await docker.compose(['up', '--no-start', '--', ...services], { [GUARD_VARIABLE]: 'true' });
+  }
   for (const part of anonymous) {
     const path = await anonymousPath(docker, plan.placement.name, part);
     await putInPlace(journal, part, path, async () =>
