@@ -10,6 +10,11 @@ const PAGES = readdirSync(join(repository, 'docs'), { recursive: true, encoding:
   .filter((path) => path.endsWith('.md'))
   .map((path) => ({ path, text: readPage(`../${path}`) }));
 
+/** Such as `host-a# ` and `you@laptop:~$ `. */
+const PROMPT = /^ *[\w@:~/.-]+[#$] /m;
+/** In other blocks, a lone `$` may be output: the installer prints its commands that way. */
+const DOLLAR_PROMPT = /^ *```(?:sh|console)\b.*^ *\$ /ms;
+
 const EXAMPLE = `Start it on host-a:
 
 ~~~sh host-a
@@ -57,6 +62,15 @@ test("a procedure ends at the next prose, and output belongs to a block's last c
     [{ host: 'host-a', line: 'fourth', shown: [] }],
     [],
   ]);
+});
+
+test('no line of a block starts with a prompt, which a copy button would include', () => {
+  const prompted = PAGES.flatMap(({ path, text }) =>
+    (text.match(/^ *```.*?^ *```$/gms) ?? [])
+      .filter((block) => PROMPT.test(block) || DOLLAR_PROMPT.test(block))
+      .map((block) => `${path}: ${block}`),
+  );
+  expect(prompted).toEqual([]);
 });
 
 test("the line above a block names its hosts, because rendered pages hide a block's labels", () => {

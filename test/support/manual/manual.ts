@@ -49,27 +49,6 @@ export function commandLine(page: string, words: string): string {
   return command.line;
 }
 
-/** A shell function that stands in for SSH, which the lab lacks. Every host name leads to the Docker at `socket`. */
-export function sshTo(socket: string): string {
-  return `ssh() { shift; DOCKER_HOST=${socket} sh -c "$*"; }\n`;
-}
-
-/** The undo of compose.md, for a database in a volume or in a directory. */
-export function undoCommands(storage: 'volume' | 'directory'): readonly Command[] {
-  const steps = (...blocks: string[]) => blocks.flatMap((words) => commands('compose.md', words));
-  // For a directory, the page refers to moving.md, whose example has other names.
-  const fetchDirectory = commands('moving.md', 'pgdata.old').map((command) => ({
-    ...command,
-    host: 'host-a',
-    line: command.line.replaceAll('shop', 'visits'),
-  }));
-  return [
-    ...steps('.Mounts', 'compose stop'),
-    ...(storage === 'volume' ? steps('visits_data_old') : fetchDirectory),
-    ...steps('rm -rf', 'reserved-for'),
-  ];
-}
-
 /** Boots a host with systemd, Docker, Compose and tsflannel. */
 export async function bootWithCompose(host: Host, resolver: string): Promise<DebianRoot> {
   const root = await bootWithDocker(host, resolver);
