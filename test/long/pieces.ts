@@ -136,7 +136,14 @@ export const PIECES: readonly Piece[] = [
       'docker/examples': ['docker/compose-guide'],
       'docker/spread': ['docker/compose-guide', 'unit/cli/spread/'],
     },
-    needs: ['need_lab', 'need_docker', 'need_example_root', 'need_traefik', 'need_current_compose'],
+    needs: [
+      'need_lab',
+      'need_docker',
+      'need_example_root',
+      'need_traefik',
+      'need_current_compose',
+      'need_debian_ssh',
+    ],
   },
   {
     name: 'spread',
@@ -144,11 +151,18 @@ export const PIECES: readonly Piece[] = [
       'spread projects through copies, renames, missed placements, moves and the undo, and 200 random steps',
     longOnly: {
       'docker/spread-changes': ['docker/compose-guide', 'unit/cli/spread/'],
+      'docker/spread-data': [
+        'unit/cli/spread/',
+        'integration/cli/spread-extract',
+        'integration/cli/spread-ssh',
+      ],
       'docker/spread-exit': ['docker/compose-guide', 'unit/cli/spread/'],
+      'docker/spread-interrupted': ['unit/cli/spread/'],
+      'docker/spread-postgres': [],
       'docker/spread-random': ['unit/cli/spread/'],
       'docker/spread-reservations': ['docker/compose-guide', 'unit/cli/spread/'],
     },
-    needs: ['need_lab', 'need_docker', 'need_current_compose'],
+    needs: ['need_lab', 'need_docker', 'need_current_compose', 'need_debian_ssh', 'need_example_root'],
   },
   {
     name: 'guides',
