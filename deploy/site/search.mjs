@@ -26,9 +26,10 @@ function tokenize(text) {
   return text
     .toLowerCase()
     .replaceAll(/\bback(ing)? up\b/g, 'backup')
+    .replaceAll(/\bcan['’]t\b/g, 'cannot')
     .replaceAll(/\bnode(s?)\b/g, 'host$1')
     .split(/[^\p{L}\p{N}]+/u)
-    .filter((word) => !['', 'a', 'an', 'the', 'to', 'how'].includes(word));
+    .filter((word) => !['', 'a', 'an', 'the', 'to', 'how', 'is'].includes(word));
 }
 
 /** Most searches are for a task, so guides come before the reference, and the top of a page before its sections. */
