@@ -27,6 +27,7 @@ function tokenize(text) {
     .toLowerCase()
     .replaceAll(/\bback(ing)? up\b/g, 'backup')
     .replaceAll(/\bcan['’]t\b/g, 'cannot')
+    .replaceAll(/\b(wo|does)n['’]t\b/g, 'does not')
     .replaceAll(/\bnode(s?)\b/g, 'host$1')
     .split(/[^\p{L}\p{N}]+/u)
     .filter((word) => !['', 'a', 'an', 'the', 'to', 'how', 'is'].includes(word));
