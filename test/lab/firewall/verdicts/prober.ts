@@ -50,6 +50,8 @@ const SOURCE_PORTS = { first: 33_000, count: 27_011 } as const;
 /** So few packets that no socket's buffer overflows, even if a bridge floods each to all its ports. */
 const BURST = 16;
 const SENTINEL_PORT = 9;
+/** In a datagram to the tunnel's port, a lower tag could read as the cluster's VNI, and get another verdict. */
+const FIRST_TAG = 0x200;
 
 export class Prober {
   /** The clients to which the agent has sent a DNS response. */
@@ -63,7 +65,7 @@ export class Prober {
   readonly #tunnelMacs: TunnelMacs;
   readonly #buffer = Buffer.alloc(2_048);
   readonly #deliveries = new Map<number, Delivery>();
-  #tags = 0;
+  #tags = FIRST_TAG;
   #probes = 0;
   #hasSentinel = false;
 
