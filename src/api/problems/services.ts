@@ -119,7 +119,7 @@ export interface SplitData {
   readonly services: readonly string[];
   /** Whether two copies are seen running, against the placement of `spread`. */
   readonly runsTwice: boolean;
-  /** This host's containers from the start that has caused that. */
+  /** This host's containers from the start that created the second copy. */
   readonly containers: readonly string[];
 }
 
