@@ -282,7 +282,12 @@ describe('the name of a new host', () => {
 
   test.each<[string, Files, Files, RegExp]>([
     ['--init a b', {}, { hostname: 'a' }, /same name as a: a.*hostnamectl/s],
-    ['--init a b', {}, { hostname: 'a', ...named('#TSFLANNEL_NAME=b\nTSFLANNEL_NAMES=false') }, /hostnamectl/],
+    [
+      '--init a b',
+      {},
+      { hostname: 'a', ...named('#TSFLANNEL_NAME=b\nTSFLANNEL_NAMES=false') },
+      /hostnamectl/,
+    ],
     ['--init a b', {}, named('TSFLANNEL_NAME=b\nTSFLANNEL_NAME="a"'), /Change TSFLANNEL_NAME/],
     ['--init a b -- --name b', {}, {}, /same name as a: b/],
     ['--init a b -- --name=b', {}, {}, /same name as a: b/],
