@@ -30,8 +30,15 @@ export async function confirmRisks(
   if (open.length > 0) await context.confirm(open.join('\n'));
 }
 
-/** Creates the missing networks, or on a learner waits for them. Returns false if all were ready. */
-export async function provideNetworks({ context, docker, waitMs }: Spread, plan: Plan): Promise<boolean> {
+/**
+ * Creates the missing networks, or on a learner waits for them. Returns false if all were ready. `created` names those that
+ * another host has just created.
+ */
+export async function provideNetworks(
+  { context, docker, waitMs }: Spread,
+  plan: Plan,
+  created: readonly string[] = [],
+): Promise<boolean> {
   const { output } = context;
   const unready = async (): Promise<readonly string[]> => {
     const { networks = [] } = await context.ask('status', {}, DEFAULT_WAIT_MS);
@@ -41,22 +48,28 @@ export async function provideNetworks({ context, docker, waitMs }: Spread, plan:
       .map(({ name }) => name)
       .filter((name) => !ready.some((each) => each.name === name));
   };
-  const missing = plan.replacements.filter(({ existing }) => existing === undefined);
+  const missing = plan.replacements.filter(
+    ({ name, existing }) => existing === undefined && !created.includes(name),
+  );
   if (missing.length === 0 && (await unready()).length === 0) return false;
 
   const commands = missing.map(creationCommand).join(' && ');
-  const onVoter = `Run the same "tsflannel spread" on a voter. If none of its hosts is a voter, run "${commands}" on a voter.`;
+  // Before a move, `spread` refuses on every other host.
+  const onVoter =
+    plan.incoming === undefined
+      ? `Run the same "tsflannel spread" on a voter. If none of its hosts is a voter, run "${commands}" on a voter.`
+      : `Run "${commands}" on a voter.`;
   const needsVoter = plan.cluster.isLearner && missing.length > 0;
   if (needsVoter) output.remark(`Waiting for the networks, which a learner cannot create. ${onVoter}`);
   else if (missing.length === 0)
     output.remark(`Waiting for the network ${(await unready()).join(', ')} on this host`);
   for (const { name, internal } of needsVoter ? [] : missing) {
-    const created = await context.ask(
+    const network = await context.ask(
       'networkCreate',
       { name, internal, subnet: null, ifNeeded: true },
       DEFAULT_WAIT_MS,
     );
-    if (created.changed) output.remark(`Created network ${name} (${created.subnet}).`);
+    if (network.changed) output.remark(`Created network ${name} (${network.subnet}).`);
   }
   if (await pollUntil(async () => (await unready()).length === 0, deadline(waitMs), POLL_MS)) return true;
   const text = `Network ${(await unready()).join(', ')} is not ready on this host.`;

@@ -10,6 +10,7 @@
  */
 import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
 import { readProjectFiles } from '../files.ts';
+import { creationCommand } from '../networks.ts';
 import { buildersOf } from '../override.ts';
 import { localServices } from '../placement.ts';
 import { imageOf, keysOf } from '../project.ts';
@@ -31,7 +32,7 @@ import { servicesOf } from './pending.ts';
 import { Ssh } from './ssh.ts';
 import { discardMove, discardStaging } from './staging.ts';
 import { removeOldContainers, requireCurrentCopy, stopAndCopy, withOutcome } from './take-over.ts';
-import { moveDocument, moveRisks, nextSteps, REMINDER, summaryOf } from './texts.ts';
+import { delegatedNetworks, moveDocument, moveRisks, nextSteps, REMINDER, summaryOf } from './texts.ts';
 
 /** `destination` is the old host, as an argument of `ssh`. */
 export async function placeWithData(spread: Spread, destination: string): Promise<void> {
@@ -52,7 +53,7 @@ export async function placeWithData(spread: Spread, destination: string): Promis
   output.remark(summaryText(run, shown));
   await confirmRisks(context, risksOf(shown));
   await provideImages(run, shown);
-  await provideNetworks(run, shown.plan);
+  await provideNetworks(run, shown.plan, await createOnOldHost(run, shown));
 
   // The networks now have addresses, and anything else may have changed during the wait.
   const checked = await checkMove(run);
@@ -100,6 +101,21 @@ async function provideImages({ docker }: Mover, { plan, files, move }: Checked):
         'Pull, build or load it, then run the command again.',
       );
   }
+}
+
+/** Has the old host create the networks that a learner cannot, and returns the names of those that it did create. */
+async function createOnOldHost(
+  { context, oldHost }: Mover,
+  { plan, move }: Checked,
+): Promise<readonly string[]> {
+  if (move?.record.phase !== 'copying') return [];
+  const created: string[] = [];
+  for (const network of delegatedNetworks(plan)) {
+    if (!(await oldHost.tryAsRoot(creationCommand(network)))) break;
+    context.output.remark(`Created network ${network.name} through ${move.record.host}.`);
+    created.push(network.name);
+  }
+  return created;
 }
 
 async function startWithoutMove(run: Mover, { plan, files, earlier }: Checked): Promise<void> {

@@ -1,5 +1,5 @@
 /** Puts the complete copies in place by renaming them. Each step can be repeated after a crash. */
-import { mkdtemp, opendir, rename } from 'node:fs/promises';
+import { mkdir, mkdtemp, opendir, rename } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { isAnonymousVolume } from '../../../runtime/containers/data-mounts.ts';
 import { COMPOSE_LABEL, type Docker } from '../docker.ts';
@@ -108,6 +108,8 @@ async function putInPlace(
   if (await hasEntries(path)) await vacate();
   // The kernel replaces only an empty directory.
   await rename(from, path);
+  // The copy may come from the volume of an earlier attempt's container, which must keep a directory.
+  await mkdir(from);
 }
 
 async function keepOlderData(

@@ -182,6 +182,13 @@ export class OldHost {
     return [...events.matchAll(/"ID":"([0-9a-f]{64})"/g)].map(([, id = '']) => id);
   }
 
+  /** Runs a command of tsflannel, as root if sudo needs no password for that. Returns whether it has succeeded. */
+  async tryAsRoot(command: string): Promise<boolean> {
+    return (await this.#ssh.tryRun(`${command} || sudo -n ${command} && echo succeeded`)).endsWith(
+      'succeeded\n',
+    );
+  }
+
   /** Stops a container within its own grace period, which is why only `signal` limits the wait. */
   async stop(id: string, signal: AbortSignal): Promise<void> {
     await this.#api.text(`/containers/${id}/stop`, { method: 'POST', signal });

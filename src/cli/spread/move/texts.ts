@@ -1,7 +1,7 @@
 /** What a move tells the user before and after. Pure. */
 import { shortList } from '../../../lib/errors.ts';
 import { byteSize, table } from '../../text/format.ts';
-import { projectContainers } from '../networks.ts';
+import { creationCommand, projectContainers, type Replacement } from '../networks.ts';
 import { removalCommand } from '../orphans.ts';
 import type { Plan } from '../plan.ts';
 import { hasData, sourceText } from '../storage.ts';
@@ -19,6 +19,11 @@ function displacing({ storage }: Plan, { record }: Move): readonly Part[] {
   // After an earlier attempt, the data in the destination may be the copy.
   if (record.phase !== 'copying') return [];
   return record.parts.filter(({ sources }) => sources.some((source) => hasData(storage, source)));
+}
+
+/** The missing networks that this host cannot create. The old host may be a voter, which can. */
+export function delegatedNetworks({ cluster, replacements }: Plan): readonly Replacement[] {
+  return cluster.isLearner ? replacements.filter(({ existing }) => existing === undefined) : [];
 }
 
 /** What will move, and what will not. */
@@ -56,7 +61,11 @@ export function moveRisks(plan: Plan, { record, source }: Move): readonly string
   if (record.phase !== 'copying')
     return [`Service ${services} would start here on the copy that an earlier attempt has made.`];
   const moved = `Service ${services} would be down while it moves here. Its container on ${host} would be removed, and its data there kept.`;
-  return [moved, ...cutOffLines(plan, source.containers, servicesOf(record), host)];
+  const creations = delegatedNetworks(plan).map(
+    (network) =>
+      `This host is a learner, so "${creationCommand(network)}" would be run on ${host}, with sudo if necessary.`,
+  );
+  return [moved, ...creations, ...cutOffLines(plan, source.containers, servicesOf(record), host)];
 }
 
 /** Before a project's first `spread`, its containers are on networks that do not span hosts. */
