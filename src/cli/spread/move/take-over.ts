@@ -12,7 +12,6 @@ import type { OldContainer } from './record.ts';
 import { isUntouched } from './resume.ts';
 import { discardStaging, provideStaging } from './staging.ts';
 
-const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
 const KILLED_EXIT_CODE = 137;
 /** Agents know of each other's containers within two seconds. */
 const STOP_SEEN_MS = 15_000;
@@ -49,16 +48,14 @@ export async function stopAndCopy(run: Mover, journal: Journal): Promise<void> {
   }
 }
 
-/** A second signal ends the process at once. */
+/** A second Ctrl-C ends the process at once. The other signals do not, because a terminal that closes sends several. */
 function listenForSignals(): Disposable & { readonly signal: AbortSignal } {
   const controller = new AbortController();
   const abort = (): void => controller.abort();
-  for (const name of SIGNALS) process.once(name, abort);
+  process.once('SIGINT', abort).on('SIGTERM', abort).on('SIGHUP', abort);
   return {
     signal: controller.signal,
-    [Symbol.dispose]: () => {
-      for (const name of SIGNALS) process.off(name, abort);
-    },
+    [Symbol.dispose]: () => void process.off('SIGINT', abort).off('SIGTERM', abort).off('SIGHUP', abort),
   };
 }
 
