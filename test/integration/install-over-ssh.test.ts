@@ -28,7 +28,7 @@ const SCRIPT = readFileSync(join(repository, 'deploy/install-over-ssh.sh'), 'utf
 );
 /** The hosts get only these programs, so that this machine's Docker or tsflannel does not count. */
 const TOOLS =
-  'cat chmod cut date dirname flock grep head mkdir mktemp readlink rm sed setsid sh sleep tail tar timeout touch tr';
+  'cat chmod cut date dirname flock grep head mkdir mkfifo mktemp readlink rm sed setsid sh sleep stty tail tar timeout touch tr';
 
 /** Waits for Ctrl-C if its command, followed by the earlier calls, matches the next line of the host's file `hangs`. */
 const SSH = `#!/bin/sh
@@ -339,6 +339,60 @@ test.each([
   write(name, { 'fails-init---docker': 'Choose another --port.', 'fails-join--': 'Choose another --port.' });
   const { stdout, stderr } = await run('--init a b');
   expect(stdout + stderr).toContain(way);
+});
+
+describe('a user who needs sudo', () => {
+  /** Takes the password "right", unless the host has the file `has-key`. Keeps the input that it leaves to the command. */
+  const SUDO = `#!/bin/sh
+prompt=''
+while :; do case $1 in -n) exit 1 ;; -p) prompt=$2; shift 2 ;; -?) shift ;; *) break ;; esac; done
+if [ ! -e has-key ]; then printf %s "$prompt"; read -r typed; [ "$typed" = right ] || exit 1; fi
+[ -t 0 ] || [ "$*" = 'sh -c :' ] || cat >>input
+exec "$@"`;
+
+  const userNamed = (name: string): Files => ({
+    ...DOCKER,
+    input: '',
+    'usr/bin/id': `#!/bin/sh\nif [ $1 = -u ]; then echo 1000; else printf '%s\\n' '${name}'; fi`,
+    'usr/bin/stty': '#!/bin/sh',
+    'usr/bin/sudo': SUDO,
+  });
+
+  /** Runs `--init a` on a terminal, and types the password at each prompt. */
+  async function onTerminal(typedAhead = '') {
+    const command = 'read -r start; PATH=$PWD/tools sh ./install-over-ssh.sh --init a';
+    const child = spawn('script', ['--quiet', '--return', '--command', command, '/dev/null'], {
+      cwd: directory,
+      env: { PATH: process.env['PATH'], SHELL: '/bin/sh' },
+    });
+    onTestFinished(() => void child.kill());
+    let screen = '';
+    child.stdin.write(`\n${typedAhead}`);
+    child.stdout.on('data', (chunk) => {
+      screen += chunk;
+      if (/password for \S+ on a: $/.test(screen)) child.stdin.write('right\n');
+    });
+    const [code] = await once(child, 'close');
+    return { code, screen };
+  }
+
+  beforeEach((context) => needProgram(context, 'script'));
+
+  test('may have a backslash in the name, as in a Windows domain', async () => {
+    addHost('a', userNamed('CORP\\carol'));
+    expect(await onTerminal()).toEqual({ code: 0, screen: expect.stringContaining('for CORP\\carol on a') });
+  });
+
+  test('may press keys before the prompt, as during the build', async () => {
+    addHost('a', userNamed('alice'));
+    expect(await onTerminal('earlier\n\nunfinished')).toMatchObject({ code: 0 });
+  });
+
+  test('does not have the password sent to the steps if sudo accepts a key instead', async () => {
+    addHost('a', { ...userNamed('alice'), 'has-key': '' });
+    expect(await onTerminal()).toMatchObject({ code: 0 });
+    expect(readFileSync(join(directory, 'a/input'), 'utf8')).toBe('');
+  });
 });
 
 test.each([
