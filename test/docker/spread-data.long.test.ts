@@ -200,7 +200,8 @@ test('the old container runs again after a lost connection', async () => {
 });
 
 test('the old container runs again after Ctrl-C', async () => {
-  await expectRollback(withTar('kill -INT $PPID; exec /usr/bin/tar "$@"'), /interrupted/);
+  // A terminal sends the signal to the command's `ssh` and `tar` too.
+  await expectRollback(withTar('kill -INT $PPID $(cat /proc/$PPID/task/$PPID/children)'), /interrupted/);
 });
 
 test('a start of the old container during the copy voids it', async () => {

@@ -21,6 +21,13 @@ test('a slow reader gets all output of a session that has ended', async () => {
   expect(await buffer(stream)).toHaveLength(150_000);
 });
 
+test('the stream of an idle session closes when the session ends', async () => {
+  using ssh = sshThatRuns('exit 255');
+  const stream = ssh.connect(['docker']).resume();
+  await once(stream, 'close');
+  expect(stream.writable).toBe(false);
+});
+
 test.each([
   ['root@host-a: Permission denied (publickey).', 'ssh -A'],
   ['dial unix /var/run/docker.sock: connect: permission denied', 'may run "docker"'],

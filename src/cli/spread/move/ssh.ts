@@ -62,6 +62,8 @@ export class Ssh implements Disposable {
       write: (chunk, _, done) => session.stdin.write(chunk, () => done()),
     }).on('close', () => session.stdin.end());
     const stream = Duplex.from({ readable: session.stdout, writable: input });
+    // As with a socket, the end of the output closes the stream. A request on a half-open one would never get a response.
+    stream.allowHalfOpen = false;
     return stream.on('close', () => void settlesWithin(ended, EXIT_WAIT_MS).then(() => session.kill()));
   }
 
