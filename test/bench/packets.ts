@@ -161,7 +161,7 @@ function clusterSite(name: string, { bridge }: ClusterSettings, setup: ClusterSe
   // The host without an agent has a drop for each container, so this host's own traffic would look too cheap.
   if (bridge === 'user-defined')
     return { setup, containers: [onNetwork(name, setup.containers)], ownTraffic: [] };
-  const hostName = `host with ${name.replace(HOST_ROW, 'a named network and a service')}`;
+  const hostName = `host with ${isHostRow(name) ? name.replace(HOST_ROW, 'a named network and a service') : name}`;
   const site = (...containers: readonly Subject[]): Site => ({
     setup,
     containers,
