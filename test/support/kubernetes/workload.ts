@@ -20,10 +20,10 @@ const QUERY = { name: 'kubernetes.default.svc.cluster.local', address: '10.96.0.
 
 /** Each web server has a host port, and a Service of its own with a node port. */
 export const SERVERS = [
-  { name: 'web-a', node: 'node-a', clusterIp: '10.96.0.21', nodePort: 30021, hostPort: 8081 },
-  { name: 'db-a', node: 'node-a', clusterIp: '10.96.0.22', nodePort: 30022, hostPort: 8082 },
-  { name: 'web-b', node: 'node-b', clusterIp: '10.96.0.23', nodePort: 30023, hostPort: 8083 },
-  { name: 'web-c', node: 'node-c', clusterIp: '10.96.0.24', nodePort: 30024, hostPort: 8084 },
+  { name: 'web-a', node: 'node-a', clusterIp: '10.96.0.21', nodePort: 30021, hostPort: 8091 },
+  { name: 'db-a', node: 'node-a', clusterIp: '10.96.0.22', nodePort: 30022, hostPort: 8092 },
+  { name: 'web-b', node: 'node-b', clusterIp: '10.96.0.23', nodePort: 30023, hostPort: 8093 },
+  { name: 'web-c', node: 'node-c', clusterIp: '10.96.0.24', nodePort: 30024, hostPort: 8094 },
 ] as const;
 type Server = (typeof SERVERS)[number];
 const DNS_NODE = 'node-b';
