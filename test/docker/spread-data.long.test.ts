@@ -11,6 +11,7 @@ import { ENGINES } from '../support/docker/docker-engine.ts';
 import { listingOf, MovingStore } from '../support/docker/moving-store.ts';
 import { box, client, SpreadProject, server } from '../support/docker/spread-project.ts';
 import { allowSsh, loginsAt } from '../support/docker/ssh-logins.ts';
+import { until } from '../support/eventually.ts';
 import type { Named } from '../support/lab/cluster.ts';
 import { useLab } from '../support/lab/use-lab.ts';
 
@@ -27,6 +28,10 @@ useLab(async (lab) => {
   shop = new MovingStore(host);
   await shop.shell('a', 'docker compose up --detach');
   await shop.fill('a');
+  await until(
+    'all hosts are voters',
+    async () => !/learner/.test(await host('b').shell('tsflannel members')),
+  );
 });
 
 const startedAt = (on: string, name = 'shop-db-1'): Promise<string> =>
