@@ -25,6 +25,7 @@ import { destinationConflicts, partsOf, readSite, type Site, spaceConflicts } fr
 import { otherMounts, type Pair, pairConflicts, pairsOf, refusal, type StayingMount } from './mounts.ts';
 import type { Engine, OldHost, RemoteContainer } from './old-host.ts';
 import { incomingOf, isSettled, planDespite, servicesOf, unfinishedConflict } from './pending.ts';
+import { prerequisiteConflicts } from './prerequisites.ts';
 import { type Part, type PendingMove, readPendingMove } from './record.ts';
 import { isStillCurrent, replacedVolumeConflicts } from './resume.ts';
 import { findCopy } from './staging.ts';
@@ -94,7 +95,7 @@ export async function checkMove(run: Mover): Promise<Checked> {
     servicesOf(record),
   );
   const plan = planSpread({ ...after, incoming: incomingOf(record) });
-  rejectConflicts(await dependencyConflicts(run, plan, move));
+  rejectConflicts([...prerequisiteConflicts(plan), ...(await dependencyConflicts(run, plan, move))]);
   return { files, earlier, plan, move };
 }
 

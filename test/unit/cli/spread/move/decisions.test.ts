@@ -14,6 +14,7 @@ import {
 import { otherMounts, pairConflicts, pairsOf } from '../../../../../src/cli/spread/move/mounts.ts';
 import type { RemoteContainer } from '../../../../../src/cli/spread/move/old-host.ts';
 import { GUARD_LINE, planDespite } from '../../../../../src/cli/spread/move/pending.ts';
+import { prerequisiteConflicts } from '../../../../../src/cli/spread/move/prerequisites.ts';
 import type { Part, PendingMove } from '../../../../../src/cli/spread/move/record.ts';
 import { isStillCurrent, replacedVolumeConflicts } from '../../../../../src/cli/spread/move/resume.ts';
 import { userConflict, writerConflict } from '../../../../../src/cli/spread/move/uses.ts';
@@ -167,6 +168,33 @@ test.each([
   const uses = [{ container: 'other', path }];
   expect(writerConflict('b', '/srv/shop/pg', '/srv/shop/pg', uses)).toHaveLength(writers);
   expect(userConflict('/srv/shop/pg', '/srv/shop/pg', uses)).toHaveLength(users);
+});
+
+describe('what Compose would miss after the move', () => {
+  const external = { external: true };
+  const db = { secrets: [{ source: 'key' }] };
+  const noKey = { sources: new Map([['/srv/key', { content: 'empty' as const }]]), imageVolumes: new Map() };
+  const bringing = (source: string): Sample => ({ incoming: { host: 'b', sources: [source] } });
+  const textsOf = (sample: Sample) =>
+    prerequisiteConflicts(factsOf({ line: 'b a=db', ...sample })).map(({ text }) => text);
+
+  test.each<[string, Sample]>([
+    ['external network shop_default', { network: external }],
+    ['external volume shop_data', { volume: external, db: mount('data') }],
+    ['file /srv/key', { db, storage: noKey }],
+  ])('is refused first: the %s', (text, sample) => {
+    expect(textsOf(sample)).toEqual([expect.stringContaining(text)]);
+  });
+
+  test.each<[string, Sample]>([
+    ['a network that exists', { network: external, dockerNetworks: ['shop_default'] }],
+    ["another host's volume", { volume: external, web: mount('data') }],
+    ['a volume that moves', { volume: external, db: mount('data'), ...bringing('shop_data') }],
+    ['an empty file', { db, contents: { '/srv/key': 'empty' } }],
+    ['a file in a directory that moves', { db, storage: noKey, ...bringing('/srv') }],
+  ])('is not %s', (_, sample) => {
+    expect(textsOf(sample)).toEqual([]);
+  });
 });
 
 describe('a pending move', () => {
