@@ -120,10 +120,21 @@ export function sourceConflicts(
     return [
       { text: `Service ${key} has several containers.`, fix: `Scale it to one container, or ${MANUAL_WAY}.` },
     ];
-  if (dataText(facts, service) === undefined) return [];
+  return rivalConflicts(facts, host, container);
+}
+
+/** Refuses the data of the container `old` on `host` if its service is placed on another host, which may have newer data. */
+export function rivalConflicts(
+  facts: Facts,
+  host: string,
+  old: Pick<RemoteContainer, 'service' | 'name'>,
+): readonly Conflict[] {
+  const key = old.service;
+  const service = facts.placement.services.find((each) => each.key === key);
+  if (service === undefined || dataText(facts, service) === undefined) return [];
 
   const listed = projectContainers(facts.placement, facts.cluster).find(
-    ({ node, name }) => node.name === host && name === container.name,
+    ({ node, name }) => node.name === host && name === old.name,
   );
   const rivals = [
     ...(listed?.placedOn === undefined ? [] : [listed.placedOn]),

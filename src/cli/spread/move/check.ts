@@ -16,6 +16,7 @@ import {
   missingServices,
   movingArrivals,
   placedConflicts,
+  rivalConflicts,
   sourceConflicts,
   withImageVolumes,
   withLocalDependencies,
@@ -160,7 +161,7 @@ async function reachSource(run: Mover, facts: Facts, pending: PendingMove | null
 }
 
 /** The move that goes on with an earlier attempt's copy; null if that copy is partial, outdated or lost. */
-async function resumeMove(
+export async function resumeMove(
   { oldHost }: Mover,
   facts: Facts,
   site: Site,
@@ -174,7 +175,11 @@ async function resumeMove(
       const starts = await oldHost.startsSince(facts.placement.name, old.service, earlier.begunAt);
       if (!isStillCurrent(earlier, old, source.containers, starts)) return null;
     }
-  rejectConflicts(await destinationConflicts(site, earlier.parts, facts.leftovers));
+  rejectConflicts([
+    // The service may have moved to a third host since, and have been stopped there with `down`.
+    ...earlier.containers.flatMap((old) => rivalConflicts(facts, earlier.host, old)),
+    ...(await destinationConflicts(site, earlier.parts, facts.leftovers)),
+  ]);
   return { record: { ...earlier, phase: 'copied' }, site, source, staying: [] };
 }
 

@@ -59,7 +59,9 @@ export function moveRisks(plan: Plan, { record, source }: Move): readonly string
       `${host} has left the cluster, so nothing shows that the copy of ${services} is current, or that it has stopped there.`,
     ];
   if (record.phase !== 'copying')
-    return [`Service ${services} would start here on the copy that an earlier attempt has made.`];
+    return [
+      `Service ${services} would start here on the copy that an earlier attempt has made. Do not continue if it has run on ${host} since.`,
+    ];
   const moved = `Service ${services} would be down while it moves here. Its container on ${host} would be removed, and its data there kept.`;
   const creations = delegatedNetworks(plan).map(
     (network) =>

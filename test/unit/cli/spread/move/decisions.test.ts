@@ -11,6 +11,8 @@ import {
   sourceConflicts,
   withoutOldContainers,
 } from '../../../../../src/cli/spread/move/arrivals.ts';
+import { type Mover, resumeMove } from '../../../../../src/cli/spread/move/check.ts';
+import type { Site } from '../../../../../src/cli/spread/move/destinations.ts';
 import { otherMounts, pairConflicts, pairsOf } from '../../../../../src/cli/spread/move/mounts.ts';
 import type { RemoteContainer } from '../../../../../src/cli/spread/move/old-host.ts';
 import { GUARD_LINE, planDespite } from '../../../../../src/cli/spread/move/pending.ts';
@@ -230,6 +232,15 @@ describe('a pending move', () => {
     ['has run on its anonymous volume, and is gone', false, anonymous, [], ['db']],
   ])('whose old container %s has a current copy: %s', (_, expected, pending, containers, starts) => {
     expect(isStillCurrent(pending, container, containers, starts)).toBe(expected);
+  });
+
+  test('does not go on with its copy once a third host has the placement', async () => {
+    const resume = (host: string) => {
+      const facts = factsOf({ ...ARRIVING, cluster: {}, claims: [{ service: 'db', host }] });
+      return resumeMove({} as Mover, facts, {} as Site, null, { ...move, parts: [] });
+    };
+    expect(await resume('b')).toMatchObject({ record: { phase: 'copied' } });
+    await expect(resume('c')).rejects.toThrow('placed on c');
   });
 
   test("does not copy a recreated container's new anonymous volume", () => {
