@@ -139,7 +139,7 @@ async function moveAndStart(run: Mover, { plan, files, earlier }: Checked, move:
 
   try {
     if (source !== null && record.phase !== 'copying') await requireCurrentCopy(run, journal, remaining);
-    if (source !== null) await removeOldContainers(run, source, remaining);
+    if (source !== null) await removeOldContainers(run, journal, source, remaining);
     await installCopies(run, journal);
     // The guarded override has changed `.env`.
     await writePlacement(run, plan, await readProjectFiles(files.directory, context.terminal.environment));

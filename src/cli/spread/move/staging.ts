@@ -2,11 +2,14 @@
  * The places where a copy lies until it is complete: a hidden directory beside its destination, or a volume of its own.
  * Each is on its destination's file system, so that one rename puts the copy in place. A move deletes nothing else.
  */
-import { chmod, lstat } from 'node:fs/promises';
+import { chmod, lstat, utimes } from 'node:fs/promises';
 import { createDirectory } from '../../../lib/files/directory.ts';
 import { runTool } from '../../../linux/tools.ts';
 import type { Docker } from '../docker.ts';
 import { type Part, type PendingMove, writePendingMove } from './record.ts';
+
+/** A change of a modification time that every file system records. */
+const TIME_SHIFT_MS = 2_000;
 
 /** Creates a part's staging directory unless it exists, and returns its path. Only root can enter it. */
 export async function provideStaging(docker: Docker, { kind, staging }: Part): Promise<string> {
@@ -16,11 +19,29 @@ export async function provideStaging(docker: Docker, { kind, staging }: Part): P
   return path;
 }
 
-export async function discardStaging(docker: Docker, parts: readonly Part[]): Promise<void> {
-  for (const { kind, staging } of parts) {
+/** Deletes the staging directories of these parts, with the copies that are still in them. */
+export async function discardStaging(
+  docker: Pick<Docker, 'removeVolume'>,
+  parts: readonly Part[],
+): Promise<void> {
+  for (const part of parts) {
+    const { kind, staging } = part;
+    await voidStagedCopy(part);
     if (kind === 'directory') await runTool('rm', ['-rf', '--one-file-system', '--', staging]);
     else await docker.removeVolume(staging);
   }
+}
+
+/**
+ * Changes the identity of a staged copy, so that what an interrupted deletion leaves does not pass for the complete copy.
+ * Unlike a new record, this works on a full disk.
+ */
+async function voidStagedCopy(part: Part): Promise<void> {
+  const path = await findCopy(part);
+  if (!path?.includes(part.staging)) return;
+  const { atime, mtimeMs } = await lstat(path);
+  await utimes(path, atime, new Date(mtimeMs + TIME_SHIFT_MS));
+  await flush([path]);
 }
 
 /** Ends a move that is complete or given up: deletes what is left in its staging directories, and then its record. */

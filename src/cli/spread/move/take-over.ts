@@ -8,6 +8,7 @@ import { type Mover, type Source, writerConflicts } from './check.ts';
 import { copyParts, type StagedPart } from './copy.ts';
 import { requireUnusedDestinations } from './install.ts';
 import type { Journal } from './journal.ts';
+import { servicesOf } from './pending.ts';
 import type { OldContainer } from './record.ts';
 import { isUntouched } from './resume.ts';
 import { discardStaging, provideStaging } from './staging.ts';
@@ -116,9 +117,10 @@ async function areListedAsStopped({ context }: Mover, containers: readonly OldCo
   );
 }
 
-/** Removes the old containers that are left. From here on, the move can only go forward. */
+/** Removes the old containers that are left, and makes sure that they stay away. From here on, the move can only go forward. */
 export async function removeOldContainers(
   { context, oldHost }: Mover,
+  { plan, move }: Journal,
   source: Source,
   containers: readonly OldContainer[],
 ): Promise<void> {
@@ -127,6 +129,11 @@ export async function removeOldContainers(
     context.output.remark(`Removed ${name} on ${source.host}.`);
   }
   await oldHost.flush(source.engine);
+  // The flush reports no failure. If the old host has lost power before it, this request fails or finds the container again.
+  const present = await oldHost.containers(plan.placement.name);
+  const returned = present.find(({ service }) => servicesOf(move).includes(service));
+  if (returned !== undefined)
+    throw moveError(`${returned.name} has returned on ${source.host}, so the copy may be outdated.`);
 }
 
 /** Returns the sentences on how things stand, and on how to go on. */
