@@ -94,7 +94,10 @@ function mountChanges(
   return [...changes, ...added.map((target) => `get an empty anonymous volume at ${target}`)];
 }
 
-/** Compose hands an image's volume on only if the image spells its path as Docker does, unlike `VOLUME /data/`. */
+/**
+ * Warns of the anonymous volumes that a recreated container would lose. Compose hands an image's volume on only if the
+ * image spells its path as Docker does, unlike `VOLUME /data/`.
+ */
 function fragileVolumes(
   { storage }: Facts,
   service: Service,
@@ -145,7 +148,10 @@ function portChanges(service: Service, container: ComposeContainer): readonly st
   return [`publish ${shortList(opened)} instead of ${shortList(closed)}`];
 }
 
-/** After `down` there is no container to compare with, so the record stands in. */
+/**
+ * Warns of the ports that a service would publish beyond those in the record, which stands in for the container after
+ * `down`.
+ */
 function openedSinceRecord(facts: Facts, service: PlacedService): readonly string[] {
   const before = formerService(facts, service)?.ports;
   const opened = [...plannedPorts(service)].filter((port) => before?.includes(port) === false);

@@ -30,7 +30,7 @@ function linksOf({ services }: Placement): readonly Link[] {
   );
 }
 
-/** Docker links only local containers, so these links become aliases of their servers. */
+/** The links between hosts. Docker links only local containers, so these become aliases of their servers. */
 export function remoteLinks(placement: Placement): readonly Link[] {
   return linksOf(placement).filter(({ client, server }) => !isBeside(client, server));
 }
@@ -109,7 +109,10 @@ function dependencyConflicts(
   });
 }
 
-/** Unlike a link, an alias counts for all containers of a network, so it must have one meaning there. */
+/**
+ * Refuses the links between hosts that cannot become aliases. Unlike a link, an alias counts for all containers of a
+ * network, so it must have one meaning there.
+ */
 function linkConflicts(placement: Placement, cluster: ClusterView): readonly Conflict[] {
   const spanning = clusterNetworks(placement, cluster);
   const links = linksOf(placement);

@@ -8,7 +8,7 @@ import type { Source } from './storage.ts';
 /** A file without a zero byte in this many first bytes counts as text. */
 const SAMPLE_BYTES = 4_096;
 
-/** `names` are names of volumes, and absolute paths. */
+/** Describes these sources as they are on this host. `names` are names of volumes, and absolute paths. */
 export async function readSources(
   docker: Pick<Docker, 'volumes'>,
   names: readonly string[],
@@ -41,7 +41,10 @@ async function readAge(path: string): Promise<Pick<Source, 'identity' | 'changed
     : { identity: `${found.ino}@${Math.floor(found.birthtimeMs)}`, changedAtMs: found.ctimeMs };
 }
 
-/** The mount point of a plugin or device is empty while no container uses the volume. */
+/**
+ * Whether a volume's data is always in its mount point. That of a plugin or device is empty while no container uses the
+ * volume.
+ */
 function hasOwnDirectory({ Driver, Options }: Volume): boolean {
   return Driver === 'local' && Options?.['device'] === undefined;
 }

@@ -19,7 +19,7 @@ export interface Unmet {
   readonly isRequired: boolean;
   /** Whether waiting is pointless. */
   readonly hasFailed: boolean;
-  /** `db on host-b to be healthy (starting)`. */
+  /** What is awaited, such as `db on host-b to be healthy (starting)`. */
   readonly text: string;
 }
 

@@ -28,7 +28,10 @@ import { type Port, type Project, parseProject } from './project.ts';
 
 const OUTPUT_BYTES_MAX: number = 64 << 20;
 const QUERY_TIMEOUT_MS = 120_000;
-/** Earlier releases of Compose 2 lack `!override`, or fail on a dependency with `scale: 0`. */
+/**
+ * The oldest supported minor version of Compose 2. Earlier ones lack `!override`, or fail on a dependency with `scale:
+ * 0`.
+ */
 const COMPOSE_MINOR_MIN = 26;
 export const COMPOSE_LABEL = 'com.docker.compose';
 
@@ -117,7 +120,10 @@ const listProject = openObject({ 'x-list': openObject({ value: string, separator
 
 export type Volume = Parsed<typeof parseVolume>;
 
-/** Unless a method says otherwise, it throws TsflannelError (exit 1) if its command fails. */
+/**
+ * This host's Docker and Compose. Unless a method says otherwise, it throws TsflannelError (exit 1) if its command
+ * fails.
+ */
 export class Docker {
   readonly #environment: Environment;
   readonly #print: (line: string) => void;
@@ -127,7 +133,7 @@ export class Docker {
     this.#print = print;
   }
 
-  /** Accepts a build that has no version number. */
+  /** Throws if Compose is missing or too old. A build without a version number passes. */
   async requireCompose(): Promise<void> {
     const fix = `Install Docker Compose 2.${COMPOSE_MINOR_MIN} or later.`;
     const version = await this.#query(['compose', 'version', '--short']).catch((error: TsflannelError) => {
@@ -183,7 +189,7 @@ export class Docker {
     await this.#query(['container', 'stop', '--', ...names], {}, undefined, 0);
   }
 
-  /** Fails for a running container, and keeps all volumes. */
+  /** Removes a container, and keeps its volumes. Fails if it is running. */
   async removeContainer(name: string): Promise<void> {
     await this.#query(['container', 'rm', '--', name]);
   }
@@ -204,7 +210,7 @@ export class Docker {
     await this.#query(['network', 'rm', '--', name]);
   }
 
-  /** Leaves out the volumes that do not exist. */
+  /** Describes the volumes of these names, without those that do not exist. */
   async volumes(names: readonly string[]): Promise<readonly Volume[]> {
     const existing = (await this.#lines(['volume', 'ls', '--quiet'])).filter((name) => names.includes(name));
     return existing.length === 0

@@ -58,8 +58,8 @@ function defaultFiles(entries: readonly string[]): readonly string[] {
 }
 
 /**
- * `entries` are the names in the project's directory. `evaluated` must be given if `needsEvaluation`. Throws
- * TsflannelError (exit 2).
+ * Finds the project's Compose files, and how `.env` would list the override. `entries` are the names in the project's
+ * directory. `evaluated` must be given if `needsEvaluation`. Throws TsflannelError (exit 2).
  */
 export function listFiles(
   envText: string,
@@ -97,7 +97,10 @@ function requireEnvFileInEffect(environment: Environment): void {
     );
 }
 
-/** The user's expression stays as it is written, so that its variables keep selecting files. */
+/**
+ * The file list of a `COMPOSE_FILE` with variables. The expression stays as it is written, so that its variables keep
+ * selecting files.
+ */
 function computedList(
   { value, before, after }: Setting,
   all: readonly string[],
@@ -186,7 +189,10 @@ function isGenerated(listed: readonly string[], comments: string): boolean {
   return comments.includes(MARK) && listed.every((file) => [...MAIN_FILES, ...USER_OVERRIDES].includes(file));
 }
 
-/** A list that `spread` wrote follows the directory, so that it gains an override that the user adds later. */
+/**
+ * Chooses the Compose files to load. A list that `spread` wrote follows the directory, so that it gains an override that
+ * the user adds later.
+ */
 function chooseFiles(
   listed: readonly string[],
   entries: readonly string[],

@@ -1,20 +1,20 @@
 /** Finds where a `.env` file assigns a variable, by the syntax of Compose. It evaluates nothing. Pure. */
 
-/** Only a line feed ends a line. A carriage return is a blank. */
+/** Matches blanks within a line. Only a line feed ends a line. A carriage return is a blank. */
 const BLANKS = String.raw`[^\S\n]*`;
 const COMMENT = String.raw`#[^\n]*`;
 const NAME = String.raw`(?<name>[\w.-]+)`;
-/** It may span lines, which then only look like assignments. */
+/** Matches a quoted value. It may span lines, which then only look like assignments. */
 const QUOTED = String.raw`(?<quote>["'])(?<quoted>(?:\\.|[^\\])*?)\k<quote>`;
 const UNQUOTED = String.raw`(?<line>[^\n]*)`;
-/** `export` passes as a name without a value. */
+/** Matches a comment or an assignment. `export` passes as a name without a value. */
 const STATEMENT: RegExp = new RegExp(
   `${COMMENT}|${NAME}(?:${BLANKS}[=:]${BLANKS}(?:${QUOTED}|${UNQUOTED}))?`,
   'gs',
 );
 
 export interface Setting {
-  /** As it is written, without its quotes. */
+  /** The value as it is written, without its quotes. */
   readonly value: string;
   /** The text of the file before and after the value. */
   readonly before: string;

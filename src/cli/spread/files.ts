@@ -68,7 +68,10 @@ function requireGenerated({ path, text }: UserFile): void {
     );
 }
 
-/** Compose allows only letters, digits, hyphens and underscores in a project's name. */
+/**
+ * The path of a project's override. The name is safe in a path, because Compose allows only letters, digits, hyphens and
+ * underscores.
+ */
 export function overridePath({ placements }: ProjectFiles, project: string): string {
   return join(placements, project, OVERRIDE_FILE);
 }
@@ -107,7 +110,10 @@ export function changesFiles({ placement, override, earlierOverride }: Plan, fil
   );
 }
 
-/** If `verify` throws, `.env` and the override are restored, and nothing else is written. */
+/**
+ * Writes the override, `.env`, the record and the link. If `verify` throws, `.env` and the override are restored, and
+ * nothing else is written.
+ */
 export async function writeFiles(
   plan: Plan,
   files: ProjectFiles,

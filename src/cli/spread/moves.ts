@@ -9,7 +9,10 @@ import { localServices, type PlacedService, withHosts } from './placement.ts';
 import { keysOf } from './project.ts';
 import { allMounts, dataMounts, hasData, mayHoldData, mountsOf, realSource, sourceText } from './storage.ts';
 
-/** MongoDB's image declares it, but only the config server of a sharded cluster writes there. */
+/**
+ * An anonymous volume that is usually empty: MongoDB's image declares it, but only the config server of a sharded
+ * cluster writes there.
+ */
 const MONGO_CONFIG_VOLUME: string = anonymousSource('/data/configdb');
 
 export function moveRisks(facts: Facts): readonly string[] {
@@ -80,7 +83,10 @@ function destinationRisks(facts: Facts, service: PlacedService): readonly string
   });
 }
 
-/** Data counts as freshly copied if it has come since the last `spread`, and nothing suggests that the service wrote it here. */
+/**
+ * Whether the data in a source may be an older copy. It counts as freshly copied if it has come since the last `spread`,
+ * and nothing suggests that the service wrote it here.
+ */
 function mayBeOutdated(facts: Facts, service: PlacedService, source: string): boolean {
   const { earlier, storage, isOverrideListed } = facts;
   if (hasContainer(facts, service)) return true;
@@ -90,7 +96,10 @@ function mayBeOutdated(facts: Facts, service: PlacedService, source: string): bo
   return mayHaveRunHere || earlier.copies.some((copy) => copy.identity === identity);
 }
 
-/** After `down` there is no container to compare with, so the record stands in. */
+/**
+ * Warns if a service without a container would start without its former data. After `down` there is no container to
+ * compare with, so the record stands in.
+ */
 function sourceRisks(facts: Facts, service: PlacedService): readonly string[] {
   const { storage } = facts;
   if (hasContainer(facts, service)) return [];
@@ -101,7 +110,10 @@ function sourceRisks(facts: Facts, service: PlacedService): readonly string[] {
     .map((source) => `Service ${service.key} would start without the data in ${sourceText(source)}.`);
 }
 
-/** Once the orphan is removed, only the record knows of its anonymous volumes. */
+/**
+ * Warns that a renamed service would start without its former anonymous volumes. Once the orphan is removed, only the
+ * record knows of them.
+ */
 function renameRisks(facts: Facts, service: PlacedService): readonly string[] {
   const former = formerService(facts, service);
   if (former === undefined || !isNew(facts, service)) return [];

@@ -21,7 +21,7 @@ export interface Replacement {
   readonly original: Network;
   readonly name: string;
   readonly internal: boolean;
-  /** Undefined until the named network is created. */
+  /** The named network; undefined until it is created. */
   readonly existing: NetworkEntry | undefined;
 }
 
@@ -49,7 +49,10 @@ function isOfCluster(cluster: ClusterView, { name }: Network): boolean {
   return name === NETWORK_NAME || namedNetwork(cluster, name) !== undefined;
 }
 
-/** A named network stays in use when its services come together on one host, because it may have a policy. */
+/**
+ * The project's networks that named networks replace. A named network stays in use when its services come together on
+ * one host, because it may have a policy.
+ */
 export function replacementsOf(placement: Placement, cluster: ClusterView): readonly Replacement[] {
   return placement.networks.flatMap((original) => {
     if (original.external || isOfCluster(cluster, original)) return [];
@@ -73,7 +76,10 @@ export function creationCommand({ name, internal }: Replacement): string {
   return `tsflannel network create ${name}${internal ? ' --internal' : ''}`;
 }
 
-/** `usedBefore` names the networks that an earlier `spread` of this project has used on this host. */
+/**
+ * Checks the project's networks and their replacements. `usedBefore` names the networks that an earlier `spread` of this
+ * project has used on this host.
+ */
 export function networkConflicts(
   placement: Placement,
   cluster: ClusterView,
@@ -112,7 +118,10 @@ function settingConflict(placement: Placement, replacement: Replacement): Confli
   };
 }
 
-/** A network is this project's if it is unused, or if the project uses it on one of the placement's hosts. */
+/**
+ * Refuses a named network that belongs to another application. A network is this project's if it is unused, or if the
+ * project uses it on one of the placement's hosts.
+ */
 function adoptionConflict(
   placement: Placement,
   cluster: ClusterView,
@@ -135,7 +144,7 @@ function adoptionConflict(
   };
 }
 
-/** Other containers, such as a proxy, may have joined the project's own network. */
+/** Refuses to leave a network of the project that other containers, such as a proxy, have joined. */
 function guestConflict(
   placement: Placement,
   cluster: ClusterView,
@@ -160,8 +169,9 @@ function containerList(containers: readonly Container[]): string {
 }
 
 /**
- * `--egress-projects` covers only a project's own networks. The user sets the limit of the named network,
- * because a silent copy would miss later changes, such as the end of an audit.
+ * Refuses a replacement that lacks the project's limit on outbound traffic. `--egress-projects` covers only a project's
+ * own networks. The user sets the limit of the named network, because a silent copy would miss later changes, such as
+ * the end of an audit.
  */
 function confinementConflict(
   { name: project }: Placement,
@@ -185,7 +195,10 @@ function confinementConflict(
   };
 }
 
-/** A fixed address cannot be kept: each host has its own slice of the named network. */
+/**
+ * Refuses a fixed address that a service's settings mention. It cannot be kept, because each host has its own slice of
+ * the named network.
+ */
 function addressConflicts({ services }: Placement, { original }: Replacement): readonly Conflict[] {
   return services.flatMap((owner) => {
     const address = owner.networks.find(({ key }) => key === original.key)?.ipv4_address;
@@ -199,7 +212,10 @@ function addressConflicts({ services }: Placement, { original }: Replacement): r
   });
 }
 
-/** An external network stays as it is, so it connects hosts only if it is one of the cluster's networks. */
+/**
+ * Refuses services on different hosts that only a local network connects. An external network stays as it is, so it
+ * connects hosts only if it is one of the cluster's networks.
+ */
 function localNetworkConflicts(placement: Placement, cluster: ClusterView): readonly Conflict[] {
   const spanning = clusterNetworks(placement, cluster);
   const areConnected = (first: PlacedService, second: PlacedService): boolean =>

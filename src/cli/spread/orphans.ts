@@ -17,7 +17,10 @@ import {
   sourceText,
 } from './storage.ts';
 
-/** Not `docker compose rm`, which fails while the override names a service that the file lacks. Volumes stay. */
+/**
+ * The command that removes containers, and keeps their volumes. It is not `docker compose rm`, which fails while the
+ * override names a service that the file lacks.
+ */
 export function removalCommand(containers: readonly { readonly name: string }[]): string {
   const names = containers.map(({ name }) => name).join(' ');
   return `docker stop ${names} && docker rm ${names}`;
@@ -36,7 +39,10 @@ export function writtenMounts({ storage }: Facts, { mounts }: ComposeContainer):
   });
 }
 
-/** A database's lock file does not keep out a second server in another container. */
+/**
+ * Refuses an orphan that may run on the data of a local service. A database's lock file does not keep out a second
+ * server in another container.
+ */
 export function orphanConflicts(facts: Facts): readonly Conflict[] {
   const { placement, storage } = facts;
   const live = orphansOf(facts).filter(({ state, restartsAlways }) => state !== 'stopped' || restartsAlways);
@@ -54,7 +60,9 @@ export function orphanConflicts(facts: Facts): readonly Conflict[] {
   });
 }
 
-/** A new service with other data in the same place is probably the orphan under a new name. */
+/**
+ * Warns of a new service that mounts other data at an orphan's path, because it is probably the orphan under a new name.
+ */
 export function orphanRisks(facts: Facts): readonly string[] {
   const { placement, storage } = facts;
   const added = placement.services.filter((service) => service.isEnabled && isNew(facts, service));

@@ -22,7 +22,10 @@ import {
 } from './steps.ts';
 import { type Spread, survey } from './survey.ts';
 
-/** Long enough to type the command on the next host, and for that host to pull its images. */
+/**
+ * The default time limit for waiting, which is long enough to type the command on the next host, and for that host to
+ * pull its images.
+ */
 export const WAIT_MS: number = 10 * 60_000;
 
 export const DRY_RUN: OptionSpec<boolean> = switchOption('dry-run', 'only show the plan and the override');

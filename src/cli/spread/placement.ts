@@ -8,7 +8,7 @@ import { keysOf, type Project, type Service, scaleOf } from './project.ts';
 
 export interface Assignment {
   readonly host: string;
-  /** Null for the host that gets all services that no list names. */
+  /** The services listed for the host; null for the host that gets all services that no list names. */
   readonly services: readonly string[] | null;
 }
 
@@ -63,7 +63,10 @@ export function assignmentText({ host, services }: Assignment): string {
   return services === null ? host : `${host}=${services.join(',')}`;
 }
 
-/** `enabled` names the services of the enabled profiles. Throws TsflannelError (exit 2). */
+/**
+ * Gives each service of a project its hosts. `enabled` names the services of the enabled profiles. Throws TsflannelError
+ * (exit 2).
+ */
 export function place(
   project: Project,
   enabled: readonly string[],
@@ -130,7 +133,7 @@ export function spansHosts(services: readonly PlacedService[]): boolean {
   return new Set(services.flatMap(({ hosts }) => hosts)).size > 1;
 }
 
-/** `db (host-b)`. */
+/** A service with its hosts, as in `db (host-b)`. */
 export function withHosts({ key, hosts }: PlacedService): string {
   return `${key} (${hosts.join(', ')})`;
 }

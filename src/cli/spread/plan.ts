@@ -31,7 +31,7 @@ export interface Plan extends Facts {
   readonly notices: readonly string[];
 }
 
-/** Throws TsflannelError (exit 7) with all conflicts. */
+/** Plans a `spread` on this host. Throws TsflannelError (exit 7) with all conflicts. */
 export function planSpread(facts: Facts): Plan {
   const { placement, cluster } = facts;
   const usedNetworks = readOverride(placement, facts.earlierOverride)?.networks ?? [];
@@ -127,7 +127,10 @@ function serviceNotices({ placement }: Facts): readonly string[] {
   return notices;
 }
 
-/** `spread` does not recreate the containers of inactive profiles. */
+/**
+ * Warns of the running containers of inactive profiles, which stay on their old networks because `spread` does not
+ * recreate them.
+ */
 function cutOffNotices(
   { placement, containers }: Facts,
   replacements: readonly Replacement[],
@@ -143,7 +146,10 @@ function cutOffNotices(
   });
 }
 
-/** Without `depends_on`, only the ports of the host show that one service may need another. */
+/**
+ * Warns of services that may use the host's ports of a service on another host. Without `depends_on`, only those ports
+ * show such a need.
+ */
 function hostPortNotices({ placement }: Facts): readonly string[] {
   const services = enabledServices(placement);
   const servers = services.filter(({ ports, network_mode }) => ports.length > 0 || network_mode === 'host');

@@ -35,7 +35,7 @@ function keyed<T>(parse: Parser<T>): Parser<readonly (T & { readonly key: string
   return (value) => fieldsOf(value ?? {}).map(([key, item]) => ({ ...parse(item ?? {}), key }));
 }
 
-/** Compose prints a dollar sign twice. */
+/** Parses a path, in which Compose prints each dollar sign twice. */
 const path: Parser<string> = (value) => string(value).split('$$').join('$');
 
 /** An entry of a service's `secrets` or `configs`. */
@@ -89,7 +89,7 @@ const service = section({
   use_api_socket: optional(boolean),
 });
 
-/** Adds `words`, the words in all settings of a service apart from its networks. They include secrets. */
+/** Parses a service, and adds `words`, the words in all its settings apart from its networks. They include secrets. */
 function serviceWithWords(value: unknown): Parsed<typeof service> & { readonly words: ReadonlySet<string> } {
   const settings = JSON.stringify(fieldsOf(value).filter(([key]) => key !== 'networks'));
   return { ...service(value), words: new Set(settings.split(/\\.|[^\w.-]/)) };

@@ -66,7 +66,10 @@ function obstacleOf({ placement, cluster }: ReservationInput, network: Network):
   return null;
 }
 
-/** Projects share a network by giving it the same `name:`, and a project that is down leaves no trace of that. */
+/**
+ * Whether a network's name contains that of the project. Any other name may be shared: projects do that with the same
+ * `name:`, and one that is down leaves no trace of it.
+ */
 function isNamedAfter(project: Placement, network: Network): boolean {
   const delimited = (name: string): string => `-${name.toLowerCase().replaceAll(/[_.]/g, '-')}-`;
   return delimited(network.name).includes(delimited(project.name));

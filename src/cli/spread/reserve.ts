@@ -43,7 +43,7 @@ export async function updateReservations(
   return warnings;
 }
 
-/** Returns why it has failed, or null. */
+/** Reserves one network name. Returns why that has failed, or null. */
 async function reserve(
   docker: NetworkEngine,
   project: string,
@@ -66,7 +66,10 @@ async function reserve(
   }
 }
 
-/** The project's own stopped containers are no obstacle, because `up` recreates them on the new network. */
+/**
+ * Why a network cannot be removed; null if it can. The project's own stopped containers are no obstacle, because `up`
+ * recreates them on the new network.
+ */
 async function removalObstacle(docker: NetworkEngine, project: string, name: string): Promise<string | null> {
   const ownLabel = `${COMPOSE_PROJECT}=${project}`;
   if (!(await docker.networks(ownLabel)).includes(name)) return `it was not created for project ${project}`;

@@ -30,7 +30,10 @@ export const POLL_MS = 1_000;
 /** How long to wait for a new service address, which never comes without a quorum or beyond the limits. */
 const ADDRESS_WAIT_MS = 10_000;
 
-/** Throws TsflannelError if Compose or a dependency fails (exit 1), or a wait times out (exit 8). */
+/**
+ * Starts the local services in the order of their dependencies. Throws TsflannelError if Compose or a dependency fails
+ * (exit 1), or a wait times out (exit 8).
+ */
 export async function startServices(starter: Starter, plan: Plan): Promise<void> {
   let pending = localServices(plan.placement);
   while (pending.length > 0) {
@@ -159,7 +162,10 @@ async function startWave({ docker }: Starter, plan: Plan, wave: readonly PlacedS
   ]);
 }
 
-/** Compose 2.26 keeps a container if only the name of its network has changed. */
+/**
+ * Whether a service has a container on a network that is being replaced. Compose 2.26 keeps a container if only the name
+ * of its network has changed.
+ */
 function isOnOldNetwork({ containers, replacements }: Plan, { key }: PlacedService): boolean {
   const oldNames = replacements.map(({ original }) => original.name);
   return containers.some(

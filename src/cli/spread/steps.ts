@@ -102,7 +102,7 @@ export async function writePlacement(run: Spread, plan: Plan, files: ProjectFile
   await writeFiles(plan, files, () => requireEffect(run, plan));
 }
 
-/** Unless plain Compose sees the plan, it would start remote services here. */
+/** Throws unless plain Compose sees the plan, because it would otherwise start remote services here. */
 async function requireEffect({ docker }: Spread, plan: Plan): Promise<void> {
   const difference = deviation(plan, await docker.project());
   if (difference === null) return;

@@ -38,7 +38,7 @@ export interface Mount {
 export interface Source extends Pick<MountFacts, 'driver' | 'options'> {
   readonly content: Content;
   readonly realPath?: string;
-  /** Changes when it is removed and created again. */
+  /** A value that changes when the source is removed and created again. */
   readonly identity?: string;
   readonly changedAtMs?: number;
 }
@@ -205,7 +205,10 @@ export function storageConflicts(layout: Layout): readonly Conflict[] {
   return conflicts;
 }
 
-/** `existing` names the services that already have a container on this host, and `incoming` the sources that a move fills. */
+/**
+ * Notices on sources that each host has a copy of, or that start empty. `existing` names the services that already have
+ * a container on this host, and `incoming` the sources that a move fills.
+ */
 export function storageNotices(
   layout: Layout,
   existing: readonly string[],

@@ -68,8 +68,8 @@ export function strayContainers(facts: Facts, service: PlacedService): readonly 
 }
 
 /**
- * Every host checks every service: a learner cannot see the containers on a project's own networks, so it relies on the voters
- * not to create the named networks.
+ * Refuses containers on the wrong host. Every host checks every service: a learner cannot see the containers on a
+ * project's own networks, so it relies on the voters not to create the named networks.
  */
 export function strayConflicts(facts: Facts): readonly Conflict[] {
   return facts.placement.services.flatMap((service) => serviceConflicts(facts, service));
@@ -117,7 +117,10 @@ function moveAdvice({ hosts }: PlacedService, from: string): string {
   return `move it with its data: run this placement on ${shortList(hosts)} first, with "--data-from ${from}" (${MOVING_GUIDE})`;
 }
 
-/** Either copy may have the only record of some writes, so the advice moves and deletes no data. */
+/**
+ * The conflict for a service with data on several hosts. Either copy may have the only record of some writes, so the
+ * advice moves and deletes no data.
+ */
 function secondCopyConflict(
   service: PlacedService,
   copies: readonly Copy[],

@@ -112,7 +112,10 @@ function leftoversOf(
   return own.filter((container) => isLeftover(container, record, reserved)).map(({ name }) => name);
 }
 
-/** Fetches no image, because those of other hosts' services may be large, private or for another platform. */
+/**
+ * The keys of the remote services whose only data is in a volume that their image declares. It fetches no image, because
+ * those may be large, private or for another platform.
+ */
 async function readRemoteImageData(
   images: Images,
   placement: Placement,

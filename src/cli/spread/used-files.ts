@@ -8,7 +8,10 @@ import type { FileUse } from './facts.ts';
 import type { ProjectFiles } from './files.ts';
 import { OVERRIDE_FILE } from './override.ts';
 
-/** `all` are the containers of all projects on this host. */
+/**
+ * Finds which files the project uses, and how they differ from those used before. `all` are the containers of all
+ * projects on this host.
+ */
 export async function readFileUse(
   files: ProjectFiles,
   project: string,
@@ -42,7 +45,10 @@ export async function readFileUse(
   };
 }
 
-/** The latest start counts: that of the newest container, or else the last `spread`. Only names are compared, as the directory may move. */
+/**
+ * The files that `spread` has found and the latest start did not use: that of the newest container, or else the last
+ * `spread`. Only names are compared, as the directory may move.
+ */
 async function unusedFiles(
   { directory, found, listed }: ProjectFiles,
   recent: readonly ComposeContainer[],

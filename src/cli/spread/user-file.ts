@@ -9,9 +9,12 @@ const BYTES_MAX: number = 1 << 20;
 
 export interface UserFile {
   readonly path: string;
-  /** Null if the file does not exist. */
+  /** The file's content; null if it does not exist. */
   readonly text: string | null;
-  /** Set for any code page, because Latin-1 reads and writes each byte unchanged. */
+  /**
+   * The encoding of a file that is not UTF-8. It serves for any code page, because Latin-1 reads and writes each byte
+   * unchanged.
+   */
   readonly encoding?: 'latin1';
   readonly mode: number;
   readonly owner: { readonly uid: number; readonly gid: number };
@@ -45,7 +48,7 @@ export async function readUserFile(directory: string, name: string): Promise<Use
   return { ...file, text: bytes.toString('latin1'), encoding: 'latin1' };
 }
 
-/** Null removes the file. */
+/** Replaces the content of a file. Null removes the file. */
 export async function writeUserFile(
   { path, encoding, mode, owner }: UserFile,
   text: string | null,

@@ -38,7 +38,10 @@ export interface LeavePlan {
   readonly notices: readonly string[];
 }
 
-/** `oneOffs` are the project's containers from `compose run`. A pending `move` is given up. Throws TsflannelError (exit 7) with all conflicts. */
+/**
+ * Plans `--leave`. `oneOffs` are the project's containers from `compose run`. A pending `move` is given up. Throws
+ * TsflannelError (exit 7) with all conflicts.
+ */
 export function planLeave(
   facts: Facts,
   oneOffs: readonly ComposeContainer[],
@@ -72,7 +75,10 @@ function keptData(facts: Facts): readonly string[] {
   return [...new Set(sources)].filter((source) => hasData(facts.storage, source));
 }
 
-/** A move removes the old container, so one that is still here may have the only current data. */
+/**
+ * Warns of the containers with data that are still here. A move removes the old container, so these may have the only
+ * current data.
+ */
 function dataRisks(facts: Facts): readonly string[] {
   const { placement, containers, hasLeftProject } = facts;
   const risks = containers.flatMap((container) => {

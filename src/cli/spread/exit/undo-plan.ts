@@ -14,7 +14,7 @@ import { keysOf } from '../project.ts';
 import { dataText, MOVING_GUIDE } from '../storage.ts';
 import { NO_CLUSTER } from '../survey.ts';
 
-/** Those of a placement with all services on this host. `claims` also covers the services that run here. */
+/** The facts of a placement with all services on this host. `claims` also covers the services that run here. */
 export interface UndoFacts extends Facts {
   readonly lacksAgent: boolean;
   /** The network names that are reserved for the project. */
@@ -40,7 +40,7 @@ export function requireOnlyHost(facts: UndoFacts): void {
   rejectConflicts(hostConflicts(facts));
 }
 
-/** Throws TsflannelError (exit 7) with all conflicts. */
+/** Plans `--undo`. Throws TsflannelError (exit 7) with all conflicts. */
 export function planUndo(facts: UndoFacts): UndoPlan {
   const { placement, cluster, containers, reserved } = facts;
   const replacements = replacementNames(placement);
@@ -101,7 +101,10 @@ function placementConflicts(facts: Facts): readonly Conflict[] {
   }));
 }
 
-/** A host without a container counts too, because `docker compose up` would start its outdated copy. */
+/**
+ * Refuses each other host that has a container or a placement of the project. A placement counts, because `docker
+ * compose up` would start its outdated copy.
+ */
 function hostConflicts(facts: Facts): readonly Conflict[] {
   const { placement, claims, unreachableHosts } = facts;
   const containers = remoteContainers(facts).filter((container) => isRelated(facts, container));

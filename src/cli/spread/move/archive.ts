@@ -4,7 +4,7 @@
  */
 const BLOCK_BYTES = 512;
 const END_BLOCKS = 2;
-/** An extended header holds one entry's long names and attributes. */
+/** The largest extended header, which holds one entry's long names and attributes. */
 const EXTENDED_BYTES_MAX: number = 1 << 20;
 const EMPTY_BLOCK = Buffer.alloc(BLOCK_BYTES);
 
@@ -82,7 +82,10 @@ function textIn(header: Buffer, [start, end]: readonly [number, number]): string
   return header.toString('latin1', start, end).split('\0', 1)[0] ?? '';
 }
 
-/** Docker writes the POSIX format, in which a size of 8 GiB or more is in the extended header. */
+/**
+ * The size in an entry's header. Docker writes the POSIX format, in which a size of 8 GiB or more is in the extended
+ * header.
+ */
 function sizeIn(header: Buffer): number {
   return Number(`0o${textIn(header, SIZE_FIELD).trim()}`);
 }

@@ -46,15 +46,15 @@ export interface Checked {
   readonly plan: Plan;
   /** The record of an earlier attempt. */
   readonly earlier: PendingMove | null;
-  /** Null if no data has to move. */
+  /** The planned move; null if no data has to move. */
   readonly move: Move | null;
 }
 
 export interface Move {
-  /** In the phase `copied` if the copy of an earlier attempt is still good. */
+  /** The move's record. It is in the phase `copied` if the copy of an earlier attempt is still good. */
   readonly record: PendingMove;
   readonly site: Site;
-  /** Null if the old host has been removed from the cluster. */
+  /** The old host; null if it has been removed from the cluster. */
   readonly source: Source | null;
   readonly staying: readonly StayingMount[];
 }
@@ -67,7 +67,10 @@ export interface Source {
   readonly containers: readonly RemoteContainer[];
 }
 
-/** Throws TsflannelError: exit 7 with the conflicts, or exit 1 if the old host cannot be reached. */
+/**
+ * Returns the plan and the move, once all checks have passed. Throws TsflannelError: exit 7 with the conflicts, or exit
+ * 1 if the old host cannot be reached.
+ */
 export async function checkMove(run: Mover): Promise<Checked> {
   const files = await readProjectFiles(process.cwd(), run.context.terminal.environment);
   const surveyed = await survey(run, files);
@@ -100,7 +103,10 @@ export async function checkMove(run: Mover): Promise<Checked> {
   return { files, earlier, plan, move };
 }
 
-/** An earlier attempt may have created containers here. They have never run, and are removed like other leftovers. */
+/**
+ * The facts with the containers that an earlier attempt has created here counted as leftovers, since they have never
+ * run.
+ */
 function withoutUnstarted(facts: Facts, move: PendingMove): Facts {
   const unstarted = facts.containers.filter(
     ({ service, hasRun }) => !hasRun && servicesOf(move).includes(service),
@@ -266,7 +272,7 @@ export async function writerConflicts(
   return parts.flatMap(({ origin }, index) => writerConflict(host, origin, paths[index] ?? origin, others));
 }
 
-/** Measures each origin only once, because that reads all of its files. */
+/** The parts with their sizes. Each origin is measured only once, because that reads all of its files. */
 async function withSizes({ oldHost, sizes }: Mover, parts: readonly Part[]): Promise<readonly Part[]> {
   const unknown = parts.map(({ origin }) => origin).filter((origin) => !sizes.has(origin));
   const isPath = (origin: string): boolean => origin.startsWith('/');
@@ -279,7 +285,10 @@ async function withSizes({ oldHost, sizes }: Mover, parts: readonly Part[]): Pro
   return parts.map((part) => ({ ...part, bytes: sizes.get(part.origin) ?? null }));
 }
 
-/** A service that waited for another host after its move would be down meanwhile. One that is down anyway may wait. */
+/**
+ * Refuses to move a running service that would then be down while it waits for another host. One that is down anyway may
+ * wait.
+ */
 async function dependencyConflicts(
   { context }: Mover,
   plan: Plan,

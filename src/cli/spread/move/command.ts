@@ -34,7 +34,10 @@ import { discardMove, discardStaging } from './staging.ts';
 import { removeOldContainers, requireCurrentCopy, stopAndCopy, withOutcome } from './take-over.ts';
 import { delegatedNetworks, moveDocument, moveRisks, nextSteps, REMINDER, summaryOf } from './texts.ts';
 
-/** `destination` is the old host, as an argument of `ssh`. */
+/**
+ * Moves the arriving services here with their data, and starts the placement. `destination` is the old host, as an
+ * argument of `ssh`.
+ */
 export async function placeWithData(spread: Spread, destination: string): Promise<void> {
   const { context, docker, isDryRun } = spread;
   const { output, terminal } = context;

@@ -62,7 +62,10 @@ export function refusal(service: string, source: string, reason: string): Confli
   };
 }
 
-/** `volumes` are those of the old host. What only the file systems can tell is checked elsewhere. */
+/**
+ * Refuses the mounts that a move cannot copy. `volumes` are those of the old host. What only the file systems can tell
+ * is checked elsewhere.
+ */
 export function pairConflicts(
   facts: Facts,
   pairs: readonly Pair[],
@@ -104,7 +107,9 @@ function originObstacle({ container, from }: Pair, volumes: readonly Volume[]): 
   return isWithin(path, container.directory) ? undefined : `${path} is outside the project's directory`;
 }
 
-/** Two mounts must share a source on both hosts or on neither. */
+/**
+ * Why a mount cannot be copied if it shares its source with another mount on only one of the hosts; undefined otherwise.
+ */
 function sharingObstacle(pair: Pair, pairs: readonly Pair[]): string | undefined {
   const named = pairs.filter((other) => other !== pair && !isAnonymousSource(other.to.source));
   const differing = named.find(

@@ -21,9 +21,9 @@ import { RemoteApi } from './remote-api.ts';
 import type { Ssh } from './ssh.ts';
 import { hostPath, type Use } from './uses.ts';
 
-/** Long enough to type a password. */
+/** The time limit of the login, which is long enough to type a password. */
 const LOGIN_TIMEOUT_MS = 300_000;
-/** Docker reads the sizes of all files of all volumes for this. */
+/** The time limit for the sizes of volumes, for which Docker looks at all files of all volumes. */
 const SIZES_TIMEOUT_MS = 60_000;
 /** The bit of Go's `FileMode` for a directory. */
 const DIRECTORY_MODE = 2 ** 31;
@@ -43,7 +43,7 @@ export interface Engine {
 }
 
 const containerId = text(/^[0-9a-f]{64}$/);
-/** Names become part of commands that the user is told to run. */
+/** Parses the name of a container strictly, because it becomes part of commands that the user is told to run. */
 const containerName = text(/^[\w./-]+$/);
 const details = openObject({
   Id: containerId,
@@ -85,7 +85,10 @@ function archivePath(id: string, path: string): string {
   return `/containers/${id}/archive?path=${encodeURIComponent(path)}`;
 }
 
-/** Unless a method says otherwise, it throws TsflannelError (exit 1) if the connection or Docker fails. */
+/**
+ * The host from which the data comes. Unless a method says otherwise, it throws TsflannelError (exit 1) if the
+ * connection or Docker fails.
+ */
 export class OldHost {
   readonly destination: string;
   readonly #ssh: Ssh;
@@ -198,7 +201,7 @@ export class OldHost {
     await this.#api.text(`/containers/${id}/start`, { method: 'POST' });
   }
 
-  /** Fails for a running container, and keeps all volumes. */
+  /** Removes a container, and keeps its volumes. Fails if it is running. */
   async remove(id: string): Promise<void> {
     await this.#api.text(`/containers/${id}`, { method: 'DELETE' });
   }

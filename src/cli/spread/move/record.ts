@@ -48,7 +48,7 @@ const part = openObject({
   staging: string,
   /** The volume or directory that takes any older data of the destination. */
   keptAs: string,
-  /** Null if the old host does not tell. */
+  /** The size of the data; null if the old host does not tell. */
   bytes: nullable(number),
   /** The complete copy: the identity of its top directory, and the paths at which that may be by now. */
   copy: optional(openObject({ identity: string, paths: array(string) })),
@@ -65,7 +65,7 @@ const pendingMove = openObject({
   host: string,
   /** The id of its Docker, which identifies it once the containers are gone. */
   engine: string,
-  /** When the attempt began, in seconds by the old host's clock. */
+  /** When the old containers had stopped, or before that when the attempt began, in seconds by the old host's clock. */
   begunAt: number,
   /** The command that completes the move. */
   command: string,

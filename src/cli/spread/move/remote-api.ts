@@ -8,7 +8,7 @@ import type { Ssh } from './ssh.ts';
 
 const RESPONSE_BYTES_MAX: number = 32 << 20;
 const QUERY_TIMEOUT_MS = 120_000;
-/** Later versions of the API rearrange the sizes of volumes. */
+/** The minor version of the API to use if possible. Later versions of the API rearrange the sizes of volumes. */
 const PREFERRED_MINOR = 44;
 
 const versions = openObject({ ApiVersion: string, MinAPIVersion: string });
@@ -37,10 +37,13 @@ class SshAgent extends Agent {
   }
 }
 
-/** All methods throw TsflannelError (exit 1) if the connection fails, or Docker returns an error. */
+/**
+ * A client of another host's Docker. All methods throw TsflannelError (exit 1) if the connection fails, or Docker
+ * returns an error.
+ */
 export class RemoteApi {
   readonly #ssh: Ssh;
-  /** Its one session stays open, and so keeps the login. */
+  /** The HTTP agent for ordinary requests. Its one session stays open, and so keeps the login. */
   readonly #shared: Agent;
   readonly #separate: Agent;
   #prefix = '';

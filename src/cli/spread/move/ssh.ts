@@ -33,7 +33,7 @@ export class Ssh implements Disposable {
   readonly destination: string;
   readonly #environment: Environment;
   readonly #isInteractive: boolean;
-  /** Not in TMPDIR, which may be too long for the path of a socket. */
+  /** The directory of the control socket. It is not in TMPDIR, which may be too long for the path of a socket. */
   readonly #directory = mkdtempSync('/tmp/tsflannel-ssh-');
   readonly #sessions = new Set<ChildProcessWithoutNullStreams>();
   /** The end of what the sessions of `connect` have printed to standard error. */

@@ -76,7 +76,10 @@ async function stop(
   return { ...old, startedAt };
 }
 
-/** The last checks before the old containers are removed: nothing has written to the data, and nothing uses its destination. */
+/**
+ * Checks, just before the old containers are removed, that nothing has written to the data, and nothing uses its
+ * destination.
+ */
 export async function requireCurrentCopy(
   run: Mover,
   journal: Journal,
@@ -136,7 +139,10 @@ export async function removeOldContainers(
     throw moveError(`${returned.name} has returned on ${source.host}, so the copy may be outdated.`);
 }
 
-/** Returns the sentences on how things stand, and on how to go on. */
+/**
+ * Starts the old containers again, and discards the copy. Returns the sentences on how things stand, and on how to go
+ * on.
+ */
 async function rollBack(
   { docker, oldHost }: Mover,
   journal: Journal,

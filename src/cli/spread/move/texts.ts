@@ -9,7 +9,7 @@ import type { Move } from './check.ts';
 import { servicesOf } from './pending.ts';
 import type { Part } from './record.ts';
 
-/** Ends a command that has moved nothing. It may repeat one that was killed before its last lines. */
+/** The last lines of a command that has moved nothing. It may repeat one that was killed before its own last lines. */
 export const REMINDER: string =
   'Unless you have done so, run the same placement without --data-from on the other hosts, or "tsflannel spread --leave" on one that it no longer names. ' +
   'Until then, "docker compose up" on a former host would start the old data.';
@@ -70,7 +70,10 @@ export function moveRisks(plan: Plan, { record, source }: Move): readonly string
   return [moved, ...creations, ...cutOffLines(plan, source.containers, servicesOf(record), host)];
 }
 
-/** Before a project's first `spread`, its containers are on networks that do not span hosts. */
+/**
+ * Names the clients that a move cuts off. Before a project's first `spread`, its containers are on networks that do not
+ * span hosts.
+ */
 function cutOffLines(
   { replacements }: Plan,
   containers: NonNullable<Move['source']>['containers'],
@@ -122,7 +125,10 @@ export function nextSteps(plan: Plan, { record, source }: Move): string {
   ].join('\n');
 }
 
-/** `spread` refuses on a host that still has the containers of services without data that have come here. */
+/**
+ * The command that removes a host's containers of the services without data that have come here, followed by `&&`; empty
+ * if there are none. `spread` would refuse there otherwise.
+ */
 function removalOn({ placement, cluster }: Plan, host: string): string {
   const arrived = placement.services.filter(
     ({ isLocal, isEnabled, hosts }) => isLocal && isEnabled && !hosts.includes(host),

@@ -25,12 +25,15 @@ export function isWithin(path: string, directory: string): boolean {
   return path === directory || path.startsWith(`${directory}/`);
 }
 
-/** Tools that manage or back up a host mount these whole, and write no application's data. */
+/** Whether a path is one that tools mount whole to manage or back up a host. They write no application's data. */
 function isWholeHost(path: string): boolean {
   return isSystemPath(path) || path.endsWith('/docker/volumes');
 }
 
-/** `path` is where `origin` is on the old host, and `writers` are the writable mounts of the containers that keep running. */
+/**
+ * Refuses a copy while another container can write to its origin. `path` is where `origin` is on the old host, and
+ * `writers` are the writable mounts of the containers that keep running.
+ */
 export function writerConflict(
   host: string,
   origin: string,
@@ -47,7 +50,10 @@ export function writerConflict(
   ];
 }
 
-/** A container that mounts only a parent of the destination sees the moved directory, and so is no obstacle. */
+/**
+ * Refuses a destination that a container uses. One that mounts only a parent of it sees the moved directory, and so is
+ * no obstacle.
+ */
 export function userConflict(destination: string, path: string, uses: readonly Use[]): readonly Conflict[] {
   const names = containersOf(uses.filter((use) => isWithin(use.path, path)));
   if (names.length === 0) return [];
