@@ -261,6 +261,28 @@ test('a second command is refused during a move, and a move back keeps the older
   await run(['sh', '-c', 'test -d files.before-*'], { cwd: shop.directory('a') });
 });
 
+test('a missing external network is refused without downtime, and a copy that a third host has overtaken is not used', async () => {
+  const blog = new SpreadProject(host, 'blog');
+  blog.write({
+    services: { db: box(IDLE, { volumes: ['data:/data'], networks: ['backup'], stop_grace_period: '0s' }) },
+    volumes: { data: {} },
+    networks: { backup: { external: true } },
+  });
+  await blog.shell('a', 'docker network create backup && docker compose up --detach');
+  const before = await startedAt('a', 'blog-db-1');
+  expect((await blog.refusal('b', 'b --data-from a --yes')).text).toContain('lacks the external network');
+  expect(await startedAt('a', 'blog-db-1')).toBe(before);
+  for (const on of ['b', 'c']) await blog.shell(on, 'docker network create backup');
+
+  // The move to b ends with a complete copy, because the old container cannot be removed.
+  const { client: docker } = host('a').engine;
+  await withProgram('a', 'docker', `sed -u 's/^DELETE/PATCH/' | ${docker} "$@"`, async () => {
+    expect((await blog.refusal('b', 'b --data-from a --yes')).text).toContain('The move has not finished');
+  });
+  await blog.shell('c', 'tsflannel spread c --data-from a --yes && docker compose down');
+  expect((await blog.refusal('b', 'b --data-from a --yes')).text).toContain('db is placed on c');
+});
+
 test('services that share a volume move together, once their dependency spans hosts, and a killed one is named', async () => {
   const wiki = new SpreadProject(host, 'wiki');
   wiki.write({

@@ -155,6 +155,7 @@ export const PIECES: readonly Piece[] = [
         'unit/cli/spread/',
         'integration/cli/spread-extract',
         'integration/cli/spread-ssh',
+        'integration/cli/spread-steps',
       ],
       'docker/spread-exit': ['docker/compose-guide', 'unit/cli/spread/'],
       'docker/spread-interrupted': ['unit/cli/spread/'],
