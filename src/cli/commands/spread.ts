@@ -39,7 +39,7 @@ export const spread: CommandSpec = {
     if (words.length > 0)
       throw usageError(
         `--${mode.name} takes no host or placement, because it acts on this host.`,
-        `Run "tsflannel spread --${mode.name}" in the project's directory on the host that you mean.`,
+        `Give --${mode.name} without a host, in the project's directory on the host that you mean.`,
       );
     // A move that runs at the same time would lose its record.
     await using _lock = flags.isOn(DRY_RUN) ? null : await lockProject(process.cwd());

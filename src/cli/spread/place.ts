@@ -50,7 +50,7 @@ export const PLACEMENT_OPTIONS: readonly OptionSpec<unknown>[] = [DATA_FROM, CON
 export const PLACEMENT_EXAMPLES: readonly string[] = [
   'tsflannel spread host-a host-b=db,redis       host-a gets all other services',
   'tsflannel spread host-a=web host-b=web,db     two replicas of web',
-  'tsflannel spread host-a host-b=db --data-from host-a     move db and its data here',
+  'tsflannel spread host-a host-b=db --data-from host-a    move db with its data',
 ];
 
 /** Starts the services that the placement in `words` assigns to this host. */
