@@ -24,6 +24,7 @@ import {
 } from '../../../src/dataplane/firewall/rules/iptables/routing-filter.ts';
 import { ingressFilterTables } from '../../../src/dataplane/firewall/rules/main/ingress-filter.ts';
 import { mainTable, type TableNeeds } from '../../../src/dataplane/firewall/rules/main/main-table.ts';
+import { subnetFilterTables } from '../../../src/dataplane/firewall/rules/main/subnet-filter.ts';
 import { bridgeFilterTable } from '../../../src/dataplane/firewall/rules/networks/bridge-filter.ts';
 import { isolationTables } from '../../../src/dataplane/firewall/rules/networks/isolation-tables.ts';
 import { arpTables, bridgePortTables } from '../../../src/dataplane/firewall/rules/networks/link-tables.ts';
@@ -291,6 +292,9 @@ export const NFT_SAMPLES: Record<TableName, Record<string, readonly Table[]>> = 
     'main-flannel-without-iptables': withFlannelRules(PLAIN, { ...NEEDS, lacksIptablesNat: true }),
     'main-flannel-encrypted': withFlannelRules(ENCRYPTED),
     'main-closed': FAMILIES.flatMap((family) => ingressFilterTables(family, NEEDS.openBridges)),
+    'main-subnet-filter': subnetFilterTables([
+      { network: toCidr('fd05::/48'), subnet: toCidr('fd05:0:0:1::/64'), bridges: ['docker0'] },
+    ]),
   },
   'tsflannel-networks': {
     networks: [

@@ -28,6 +28,6 @@ test.each([
     Backend: { Type: 'wireguard', Mode },
   };
   expect(parseNetConf(JSON.stringify(netConf))).toMatchObject({
-    warnings: warnings.map((text) => expect.stringMatching(text)),
+    warnings: warnings.map((text) => ({ text: expect.stringMatching(text) })),
   });
 });

@@ -27,6 +27,7 @@ function join(replicaId: number, first: ClusterState) {
   };
   const selection = { host: { address, mtu: 1500 }, publicIp: address, publicIpv6: null };
   const resources = {
+    system: { environment: {}, root: '/' },
     start: { dataDir: '/nonexistent' },
     options: { name, port },
     previous: { of: () => [] },
