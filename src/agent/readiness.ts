@@ -1,6 +1,6 @@
 /**
- * Decides when Docker may start. Its unit is ordered after ours, and systemd and `--detach` wait until the agent is ready.
- * A Docker that starts without an agent gets its subnet as src/runtime/startup/drop-in.ts describes.
+ * Decides when Docker may start. Docker's unit is ordered after the agent's, and systemd and `--detach` wait until the
+ * agent is ready. A Docker that starts without an agent gets its subnet as src/runtime/startup/drop-in.ts describes.
  */
 
 import { DISPLACED } from '../cluster/state/leases/lease-commands.ts';

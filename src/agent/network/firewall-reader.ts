@@ -1,4 +1,4 @@
-/** Gives the checks of this host the firewall's rules. It starts no tool while they are unchanged. */
+/** Reads the firewall's rules for this host's checks. Caches them, so that no tool runs until they change. */
 import type { Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
 import type { FirewallReader } from '../../diagnose/host/read-closed-ports.ts';
 import type { Family } from '../../lib/net/ip.ts';

@@ -1,7 +1,6 @@
 /**
- * The host's network: turns leases into routes, firewall rules, subnet.env and the CNI configuration, and
- * reports what harms them. It runs alone, and knows neither where the leases come from nor which extras
- * follow it.
+ * The host's network: turns leases into routes, firewall rules, subnet.env and the CNI configuration, and reports what
+ * harms them. It depends neither on the source of the leases nor on optional features.
  */
 
 import { problem, problemFromError } from '../../api/problems/catalogue.ts';
@@ -33,11 +32,11 @@ export interface HostNetworkOptions
   /** The name of a host in reports. */
   readonly nameOf: (host: NodeId) => string;
   /**
-   * Reads which CNI configuration to keep, or null for none. After a null, only `resync` is sure to read the
-   * settings again.
+   * Reads the settings for the CNI configuration; null for none. After a null, only `resync` is sure to read them
+   * again.
    */
   readonly readCniSettings?: CniKeeperOptions['readSettings'];
-  /** Bridges that are known to be this cluster's, so that their ranges are no foreign use of its network. */
+  /** Bridges that are known to be this cluster's, so that their ranges are not reported as conflicts. */
   readonly podBridges?: readonly string[];
   readonly readInitPeers?: HostChecksOptions['readInitPeers'];
   /** Whether a peer still runs flanneld, which replies to no agent probe. */

@@ -67,7 +67,7 @@ interface PeerDrops {
   readonly agent: Drops;
 }
 
-/** What one run has read of this host. */
+/** The firewall rules, paths and link subnets, read once for each check. */
 interface Reading {
   readonly rules: RulesByFamily;
   readonly paths: ReadonlyMap<Cidr, DetailedPath>;
@@ -103,7 +103,8 @@ export class OutputCheck extends PeriodicCheck {
     const kind = paths.current.get(subnet)?.kind ?? null;
     const { paths: ofPaths, agent = [] } = this.#peers.get(subnet) ?? {};
     const path = kind === null ? undefined : ofPaths?.get(`${subnet} ${kind}`);
-    // Probes that began before the rule still leave, as an established connection. Their loss is then a real outage.
+    // Probes that began before the rule was added still leave, as an established connection. If those are lost, the
+    // rule is not the cause.
     const haveLeft = kind !== null && !paths.filtered.has(`${subnet} ${kind}`);
     return { kind, path: path && haveLeft ? { ...path, probes: [] } : path, agent };
   }
@@ -140,7 +141,7 @@ export class OutputCheck extends PeriodicCheck {
     return [problem('host-firewall-limits-output', { names, drops: found.flatMap(({ drops }) => drops) })];
   }
 
-  /** The rules of each family; none if they cannot be read, which the agent reports by itself. */
+  /** The rules of each family; none if they cannot be read. Another part of the agent reports that failure. */
   async #readRules(): Promise<RulesByFamily> {
     const { dataPlane, firewallReader } = this.#options;
     const rules = new Map<Family, Ruleset>();

@@ -42,7 +42,10 @@ export class RangeWatch extends PeriodicCheck {
   readonly #podBridges: readonly string[];
   #pauseMs = 0;
   #lastTookMs = 0;
-  /** The ranges in which no connection was found. A range prevents new ones, so they need no second search. */
+  /**
+   * The ranges in which no connection was found. The cluster's routes prevent new connections to outside hosts in them,
+   * so one search is enough.
+   */
   #searched: readonly Cidr[] = [];
 
   constructor(
@@ -76,7 +79,7 @@ export class RangeWatch extends PeriodicCheck {
     const startMs = performance.now();
     const foreign = await this.#foreignRoutes(ranges.map(({ range }) => range));
     const tookMs = performance.now() - startMs;
-    // One slow listing may be due to a busy moment.
+    // Use the faster of the last two listings, because one may have been slowed by a busy moment.
     this.#pauseMs = Math.min(tookMs, this.#lastTookMs) * PAUSE_FACTOR;
     this.#lastTookMs = tookMs;
     const { addresses } = await this.#kernel.interfaces();

@@ -1,4 +1,4 @@
-/** Opens what the host's network needs: the kernel, the firewall and the interface. That leaves the host as it was. */
+/** Opens what the host's network needs: the kernel, the firewall and the interface. Changes nothing on the host. */
 
 import { join } from 'node:path';
 import type { AgentOptions } from '../../config/agent-options.ts';
@@ -127,7 +127,7 @@ export async function openNetworkResources(
   };
 }
 
-/** Repairs the firewall's tables, and checks the connections whose start they have not seen. */
+/** Keeps the firewall's tables repaired, and checks connections that began while a table was not in place. */
 function keepRepaired(
   system: System,
   firewall: HostFirewall,

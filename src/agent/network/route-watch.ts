@@ -1,5 +1,5 @@
 /**
- * Keeps the problems of the host's own routing: routes that cut it off by leading into tsflannel's devices, bridges
+ * Reports the problems of the host's own routing: routes that cut it off by leading into tsflannel's devices, bridges
  * without a route, and source routing that drops the clients of forwarded ports. It changes nothing.
  */
 
@@ -52,7 +52,7 @@ export class RouteWatch extends PeriodicCheck {
 
   #concerns(event: KernelEvent): boolean {
     if (event.kind === 'route') return event.protocol !== ROUTE_PROTOCOL;
-    // A route goes without an event when its interface or its source address does.
+    // The kernel sends no route event when it deletes a route along with its interface or source address.
     if (event.kind === 'link' || event.kind === 'address') return this.problems.length > 0;
     return event.kind === 'rule' || event.kind === 'overflow';
   }

@@ -23,7 +23,8 @@ export class SoleAgent {
 
   /**
    * Whether this agent must leave the kernel alone: it has the backend `alloc`, and runs beside another agent, whose
-   * routes and rules it would take for its own leftovers. Those stay while the other agent restarts, so this stays true.
+   * routes and rules it would take for its own leftovers. Once true it stays true, because those routes and rules
+   * remain while the other agent restarts.
    */
   get isPassive(): boolean {
     if (this.#lock !== null) return false;

@@ -41,7 +41,7 @@ export async function setDrained(
   const { agent, replica } = operation;
   const { member } = await findMember(operation, node ?? agent.cluster.nodeId);
   const { nodeId } = member;
-  // What ran at the drain is forgotten once the host is resumed.
+  // Read the list of containers that ran at the drain first, because resuming the host deletes it.
   const ofResume = !drained && member.drained ? await resumeFindings(operation, member) : NO_EFFECT;
   // Resuming a host that was never drained must not raise the feature level.
   const isChange = drained || member.drained;
@@ -137,7 +137,7 @@ function catalogHost({ services }: RunningExtras, { nodeId }: Member): CatalogHo
   return services?.catalog.hosts.find((host) => host.nodeId === nodeId);
 }
 
-/** Responds once this host's service addresses, DNS and discovery follow the log up to an index. */
+/** Responds once this host's service addresses, DNS and discovery reflect the Raft log up to `index`. */
 export async function confirmCatalog(
   agent: Pick<AgentParts, 'cluster' | 'extras'>,
   { index }: QueryOf<'catalog-applied'>,

@@ -16,7 +16,8 @@ export async function explainLevel(replica: Replica, proposal: Proposal, error: 
     return error;
   // A learner has no sessions with other learners, so it cannot tell whether they are responding.
   const isVoter = replica.isVoter();
-  // If the records show no obstacle, the leader keeps none and needs a response from every host.
+  // First go by the feature levels recorded for the hosts. If those show no obstacle, the leader keeps no such records
+  // and needs a response from every host.
   for (const trustsRecords of [true, false]) {
     const all = await replica.levels.obstacles(level, trustsRecords);
     const obstacles = all.filter(({ isResponding }) => isResponding || isVoter);

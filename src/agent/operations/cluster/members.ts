@@ -133,7 +133,7 @@ export async function transferLeader(operation: Operation, node: string | null):
   const target = node === null ? null : (await findMember(operation, node)).member.replicaId;
   const leaderBefore = replica.raft.leader;
 
-  // A repeated request without a target would make the successor hand over too.
+  // Watch for the new leader, because resending a request without a target would make that leader hand over too.
   const successor = (): ReplicaId | undefined => {
     const { leader } = replica.raft;
     if (leaderBefore === null || leader === null || leader === leaderBefore) return undefined;

@@ -8,8 +8,8 @@ import type { Operation } from '../operation.ts';
 
 const APPLY_TIMEOUT_MS = 5_000;
 /**
- * The codes of the warnings that mean that a feature's rules were refused. DNS has its own list, and the other features have
- * `DataPlane.failures`.
+ * The codes of the warnings that mean that a feature's rules were refused. DNS reports that in `interceptionProblems`,
+ * and the other features in `DataPlane.failures`.
  */
 const FEATURE_WARNINGS: readonly string[] = ['fast-path-unavailable', 'relay-rules-failed'];
 
@@ -37,8 +37,8 @@ export function refusedRuleProblems(agent: LocalParts): readonly Problem[] {
 }
 
 /**
- * Waits until this host has applied a new configuration. Throws TsflannelError (exit 1) if a feature is refused that was not
- * `before`. The change is committed, so a timeout only ends the wait.
+ * Waits until this host has applied a new configuration. Throws TsflannelError (exit 1) if a feature's rules are
+ * refused and `before` has no such problem. The change is committed, so a timeout only ends the wait.
  */
 export async function checkConfigRules(
   operation: Operation<'network' | 'extras'>,
@@ -53,7 +53,8 @@ export async function checkConfigRules(
     await agent.extras.names?.flush();
   };
   await untilAborted(apply(), signal);
-  // A warning has a code for its feature alone. A failure has the code of the tool's error.
+  // Identify a warning's feature by its code, and a failure's by its effect: a failure's code only names the tool's
+  // error.
   const featureOf = ({ code, traits }: Problem): string => traits?.effect ?? code;
   const added = refusedRuleProblems(agent).find((one) => !before.map(featureOf).includes(featureOf(one)));
   if (added === undefined) return;

@@ -31,7 +31,7 @@ export async function createToken(
   };
 }
 
-/** The names of the hosts that may become the leader, and are not known to honour binding tokens. */
+/** The hosts that may become the leader, and may be too old to enforce a binding token (whose hosts stay learners). */
 async function olderVoters(replica: Replica): Promise<readonly string[]> {
   const obstacles = await replica.levels.obstacles(BINDING_LEVEL, true);
   const older = new Set(obstacles.map(({ name }) => name));
@@ -47,7 +47,7 @@ export async function revokeToken(operation: Operation, id: string): Promise<Cha
   return { id, changed: !tokens.get(id)?.revoked };
 }
 
-/** The command by which another host joins through this one, whose record may still have an earlier address. */
+/** The command to join through this host. Prefers its current address to its member record's, which may be old. */
 export function joinCommand(agent: CoreParts, token: string): string {
   const { replica, nodeId } = agent.cluster;
   const { options, watcher } = agent.network;
@@ -60,8 +60,8 @@ export function joinCommand(agent: CoreParts, token: string): string {
 }
 
 /**
- * The tokens that the leader accepts. Marks a token that CA replacements have nearly or wholly outdated: its secret
- * still counts until it is revoked.
+ * The tokens that the leader accepts. One that CA replacements have nearly or wholly outdated gets
+ * `caReplacementsLeft`; it stays listed because its secret is valid until it is revoked.
  */
 export function listTokens(replica: Replica, state: ClusterState): readonly TokenEntry[] {
   const now = { time: replica.clusterTime, wallMs: Date.now() };

@@ -83,8 +83,8 @@ export interface LearnerComparisons {
 }
 
 /**
- * Finds the learners whose state has diverged. Those that matter most for `target` are compared now; for the others,
- * their own claims count.
+ * Finds the learners whose state has diverged. Those that matter most for `target` are compared now; the others count
+ * as diverged if they have reported so themselves.
  */
 export async function compareLearners(
   replica: Replica,
@@ -152,7 +152,8 @@ async function sessions(replica: Replica, voters: readonly ReplicaId[]): Promise
     connected.map(async (voter) => {
       const request = { method: 'whereabouts', replicas: voters } as const;
       const response = await replica.ask(voter, request, deadline(RESPONSE_MS));
-      // The sessions of a host that has lost power look open for a while. The empty report contradicts them.
+      // A voter that does not respond counts as connected to nobody. After a power loss, the others still list it for a
+      // while.
       return [
         voter,
         response?.kind === 'whereabouts' ? response.known.map((one) => one.replica) : [],

@@ -24,7 +24,7 @@ export function exceptionError(
   );
 }
 
-/** Adds an empty list of projects when an audit starts, because hosts keep records only for a network that has such a list. */
+/** Adds an empty project list when an audit starts: hosts record denials only for a network with such a list. */
 export function withProjectList(changes: Restrictions, before: Restrictions): Restrictions {
   const needsList = changes.egress === 'audit' && before.egressProjects === undefined;
   return needsList ? { egressProjects: [], ...changes } : changes;

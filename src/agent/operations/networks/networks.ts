@@ -96,7 +96,7 @@ export async function createNetwork(
   } catch (error) {
     const isConflict = error instanceof TsflannelError && error.refusal.exitCode === EXIT.conflict;
     if (!params.ifNeeded || !isConflict) throw error;
-    // Looking only now also finds a network that another host has created at the same time.
+    // Look for the network only after the conflict, which also finds one that another host has created concurrently.
     const state = await newestState(operation);
     const existing = state.networks.find((network) => network.name === params.name && !isRemoved(network));
     if (existing === undefined) throw error;
@@ -224,7 +224,7 @@ async function applyOptions(
   return detailsOf(operation, state, network, hosts);
 }
 
-/** The options for the log. Those that change nothing are left out, so that a default raises no feature level. */
+/** The options for the Raft command. Those that change nothing are left out, so that a default raises no feature level. */
 function optionsOf(
   state: ClusterState,
   { hostAccess, shareLabels }: Omit<Params<'networkUpdate'>, 'network'>,
@@ -353,7 +353,8 @@ async function stateOnHosts(
   applied?: number,
 ): Promise<readonly NetworkHost[]> {
   const { agent, signal } = operation;
-  // A host that was removed from the cluster has a slot for as long as its subnet is reserved.
+  // Query the hosts that have a slot (a share of each network's range). A removed host keeps its slot while its subnet
+  // is reserved.
   const hosts = await queryAll(agent.cluster, [...state.slots.keys()], async (nodeId) => {
     let host = await queryNetworkHost(operation, state, network, nodeId, applied);
     while (isBusy(host) && !signal.aborted) {

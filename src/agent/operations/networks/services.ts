@@ -44,7 +44,8 @@ export async function removeService(
   const network = networks.find((each) => each.name === service.network && !isRemoved(each));
   if (network === undefined) throw noSuchService(reference);
 
-  // The log lacks stopped containers, whose host would request the address again at once.
+  // Also list the stopped containers, which the Raft log does not record: their host would request the address again at
+  // once.
   const survey = await reportsOf(agent.extras).survey.get();
   const listed = await survey.applications(replica, false);
   const users = [

@@ -1,4 +1,7 @@
-/** `port add` and `port rm`. Both change all their ports or none, and wait for the hosts that respond. */
+/**
+ * `port add` and `port rm`. Both change all their ports or none, and wait for the hosts that respond. An entry host
+ * accepts a port's connections and forwards them to the target hosts.
+ */
 import { isDeepStrictEqual } from 'node:util';
 import type { Changed } from '../../../api/changed.ts';
 import type { PortDetails } from '../../../api/ports.ts';
@@ -49,7 +52,8 @@ export async function forwardPorts(
 
   await change(operation, proposal, 'ports-set');
   await stateAfterChange(operation);
-  // The entries' verdicts depend on the targets, so those go first, with the hosts that lose a role.
+  // Wait first for the target hosts and the hosts of replaced ports, because the state that entry hosts report depends
+  // on them.
   const replaced = state.ports.filter((old) => ports.some((port) => isSameRange(port, old)));
   await gatherReports(
     operation,
@@ -104,8 +108,8 @@ function rangeOf({ protocol, first, last }: PortRange): PortRange {
 }
 
 /**
- * The ports that a host would newly take from its own programs. As an entry host under `--on all`, it has left those to
- * its programs so far.
+ * The ports to check for conflicts with a host's own programs: those that it would newly take over. Under `--on all`, a
+ * host's programs have kept their ports so far.
  */
 function portsToCheck(
   state: ClusterState,

@@ -1,4 +1,4 @@
-/** The test connections that an entry host makes for `why HOST:PORT`. */
+/** The test connections for `why HOST:PORT`, made by an entry host: one that forwards the port to its target hosts. */
 
 import type { TargetConnection } from '../../../api/ports.ts';
 import type { ResponseTo } from '../../../cluster/rpc/queries/registry.ts';
@@ -36,7 +36,7 @@ export async function testPort(
   const isMeant = ({ port: range }: PortPlan): boolean => rangesOverlap(range, singlePort('tcp', port));
   const plan = agent.extras.forwarder?.plans.find(isMeant);
   if (!address || plan === undefined) return { connection: null };
-  // A strict firewalld has other ports for this host's own connections than for those of clients.
+  // A strict firewalld may reject this host's own connection although it admits clients. Then skip the test.
   const ownHook = agent.extras.strictForwarding.current.output;
   const isTestable = rejectedPorts(ownHook, singlePort('tcp', port)).length === 0;
   const [connection, targetConnections] = await Promise.all([

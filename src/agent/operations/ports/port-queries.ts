@@ -53,7 +53,8 @@ async function tunnelObstacle(agent: LocalParts): Promise<string | null> {
   const { links } = await agent.network.kernel.interfaces();
   const rival = links.find(({ vxlan }) => vxlan?.vni === vni && vxlan.port === port);
   if (rival !== undefined) return `the device ${rival.name} has the VNI ${vni}`;
-  // A wider route, such as a VPN's half of the default route, loses nothing.
+  // Only a range inside the tunnel's conflicts. A wider route, such as a VPN's half of the default route, keeps
+  // working.
   const used = (await rangesInUseHere(agent, TRANSIT_RANGE)).find(({ range }) =>
     cidrCovers(TRANSIT_RANGE, range),
   );
@@ -67,7 +68,8 @@ export async function reportPorts(
   if (at !== undefined && !(await hasAddress(agent.network, at))) return { ports: [], connection: null };
   const signal = deadline(CATCH_UP_MS);
   await untilAborted(catchUp(agent, index, signal), signal);
-  // An empty list would confirm the removal of ports that the kernel may still forward.
+  // Throw if the forwarder has failed. An empty list would confirm the removal of ports that the kernel may still
+  // forward.
   const forwarder = agent.extras.services && requireExtra(agent.extras.forwarder, 'forwarded ports');
   return {
     ports: forwarder?.statuses ?? [],

@@ -1,4 +1,7 @@
-/** `port ls` and `why HOST:PORT`. Each entry host gives its own verdict, because only it knows which target hosts it reaches. */
+/**
+ * `port ls` and `why HOST:PORT`. Each entry host (one that accepts a forwarded port's connections) reports the port's
+ * state itself, because only it knows which target hosts it reaches.
+ */
 import type { LastRole, PortDetails, PortExamination, PortVerdict } from '../../../api/ports.ts';
 import type { Params } from '../../../api/protocol.ts';
 import type { QueryOf, ResponseTo } from '../../../cluster/rpc/queries/registry.ts';

@@ -131,7 +131,7 @@ async function tracedHost(
   };
 }
 
-/** Requests the view of the host that holds `peer`. */
+/** Asks the host that holds the lease `peer` how it routes and filters the packets. */
 export async function viewOfPeer(
   agent: CoreParts,
   peer: Lease,

@@ -28,7 +28,7 @@ import type { RangeInUse } from '../networks/network-ranges.ts';
 import type { Operation } from '../operation.ts';
 
 const FLUSH_MS = 800;
-/** The reason that agents up to 1.2.0 send in place of `featureFailed`. They also decide by it, so it keeps its words. */
+/** The reason that agents up to 1.2.0 send in place of `featureFailed`. They match this text, so it must not change. */
 const FEATURE_FAILED = 'The feature "named networks" has failed.';
 
 /** The state of a network on this host, and its containers. */
@@ -43,7 +43,7 @@ export async function localNetworkState(
   if (!networks) return { state: 'failed', reason: FEATURE_FAILED, featureFailed: true, containers: null };
   const placed = (): NetworkOnHost | undefined =>
     dataPlane.networks.list.find(({ network }) => network.id === id);
-  // Without Docker nothing else waits for the firewall, which may refuse the network.
+  // Wait for the firewall, which may refuse the network's rules. Without Docker, no other step waits for it.
   if (networks.states.get(id) === 'no-docker' && (placed()?.state ?? 'pending') === 'pending')
     await untilAborted(dataPlane.flush(), deadline(DOCKER_TIMEOUT_MS));
   const local = await networks.inspect(id);
@@ -76,7 +76,7 @@ function findingsOn(
   };
 }
 
-/** The state of a network whose rules do not follow the log up to `index`; null if they do. */
+/** The state to report until this host's rules for a network reflect the Raft log up to `index`; then null. */
 async function unappliedState(
   agent: AgentParts,
   id: string,
@@ -90,7 +90,7 @@ async function unappliedState(
     await Promise.all([dataPlane.flush(), agent.extras.egress.flush()]);
     return !needsPolicy || (await services?.flushPolicies()) === true;
   };
-  // The index of another history says nothing about this change, however high it is.
+  // A diverged replica has a different log, so even a higher index does not show that it has this change.
   if (replica?.halted?.kind === 'diverged')
     return { state: 'pending', reason: "Its cluster state differs from the leader's.", containers: null };
   if ((replica?.state?.index ?? 0) < index || !(await untilAborted(flush(), deadline(FLUSH_MS))))

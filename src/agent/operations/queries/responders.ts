@@ -67,7 +67,8 @@ export function queryResponder(agent: RunningAgent, directories: Directories): Q
     why: whyResponder(agent),
     checks: checksResponder(directories),
   };
-  // Without a response, a bug in an extra would make the whole agent count as unreachable.
+  // Turn a bug into an error response. Without any response, one broken feature would make the whole agent seem
+  // unreachable.
   return (query) =>
     (responders[query.method] as (query: HostQuery) => Promise<object>)(query).catch((error: unknown) => {
       throw isBug(error) ? new TsflannelError(userErrorOf(agent.log, error)) : error;

@@ -1,6 +1,6 @@
 /**
- * `status --wait healthy`. Plain `status` passes what is not known yet, as just after a start. This waits
- * until it is known: each path has replied to a new probe, and each check that lags has run again.
+ * `status --wait healthy`. Plain `status` counts what is not known yet as healthy, as just after a start. This waits
+ * until each path has replied to a new probe, and each periodic check has run again.
  */
 import { commandWord } from '../../../api/problems/definition.ts';
 import { briefProblems, shownProblems } from '../../../api/problems/explain.ts';
@@ -63,7 +63,8 @@ export async function waitUntilHealthy(host: AwaitedHost, signal: AbortSignal): 
 function unverifiedPeers({ network, mustReply }: AwaitedHost, sinceMs: number): readonly Lease[] {
   const { snapshot, paths } = network.dataPlane;
   if (snapshot === null || !probesPaths(network)) return [];
-  // No reply will come if this host's firewall keeps the probes in, and that is only advisory.
+  // Do not wait for a peer if this host's firewall drops only the probes to it: no reply will come, but traffic can
+  // pass.
   const isSettled = (subnet: Cidr): boolean =>
     paths.isVerified(subnet, sinceMs) || network.output.dropsOnlyProbes(subnet);
   return snapshot.peers.filter((peer) => !probedSubnets(peer).every(isSettled)).filter(mustReply);
@@ -87,7 +88,7 @@ function notHealthy(status: Status | undefined, unverified: readonly string[]): 
     ...(unverified.length > 0 ? [noReply] : []),
   ]);
 
-  // Draining needs a quorum, which a Kubernetes node does not have either.
+  // Advise draining only if there is a leader: it needs a quorum, and Kubernetes nodes have no Raft.
   const absent = status?.raft?.leader ? absentPeers(problems, unverified) : [];
   return absent.length === 0 ? error : { ...error, fix: `${error.fix} ${drainAdvice(absent)}` };
 }

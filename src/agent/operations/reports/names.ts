@@ -33,7 +33,7 @@ export async function listNames(
   const { connectedReplica: replica } = agent.cluster;
   if (names === undefined) return [];
   const { directory } = names.scope;
-  // A script may wait for a name to be listed, and then use it.
+  // Update DNS first, because a script may resolve a name as soon as it is listed.
   await names.flush();
   const targets = name === null ? directory.targets : targetsNamed(directory, name);
   const unreachable = withUnreachable ? targets.filter((target) => !isReachable(target)) : [];

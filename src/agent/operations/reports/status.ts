@@ -45,7 +45,10 @@ const POLL_MS = 20;
 const QUORUM_MS = 3_000;
 /** How long a learner may be disconnected before that is reported, so that a restart is not. */
 const LEARNER_GRACE_MS = 10_000;
-/** How long the leader may take to find an ephemeral host gone after its path has failed. Its sessions must time out first. */
+/**
+ * How long a failed path to an ephemeral host goes unreported. The leader can declare the host gone only after its
+ * sessions time out.
+ */
 const EPHEMERAL_GRACE_MS = 25_000;
 
 export interface StatusScope {

@@ -1,6 +1,6 @@
 /**
- * The probes of `why`, and the views of the two hosts on their packets. A host's own address may not send into a named network on
- * another host, so a container there is probed from a container's address.
+ * The probes of `why`, and how each of the two hosts routes and filters their packets. A host's own address may not
+ * send into a named network on another host, so a container there is probed from a container's address.
  */
 import type { PeerFault } from '../../../api/problems/peer-fault.ts';
 import type { HostView, Listeners, PeerAnswer, WhyObservations } from '../../../api/why.ts';
@@ -89,7 +89,8 @@ async function dropsOfTest(
   if (port !== undefined)
     return outgoingDrops(rules, { ...packet, sourcePort: nextProbePort() }, { to: hostCidr(ip), port });
 
-  // The accept for pings to the container network is the one that the paths' probes need too.
+  // For the container network, suggest a rule that accepts pings to all of it, because the path probes need the same
+  // rule.
   const network = dataPlane.snapshot && subnetRange(dataPlane.snapshot.config, ipFamily(ip))?.network;
   return outgoingDrops(rules, packet, { to: network && cidrContains(network, ip) ? network : hostCidr(ip) });
 }
@@ -113,7 +114,7 @@ async function sendProbes(
   if (facts.owner.kind !== 'peer' || lease === undefined)
     return withResults(attempt, await probeLocal(inquiry));
 
-  // A slice takes the path of its holder's subnet.
+  // A host's slice of a named network is reached over the same path as that host's subnet.
   const subnet = (isNamed ? lease.subnet : null) ?? facts.owner.subnet;
   const paths = pathsToSubnet(agent.network, subnet);
   const dead = paths !== null && isCutOff(paths) ? { lease, subnet, paths } : null;

@@ -78,7 +78,10 @@ async function observeSearch(
   return { search: { fault, isAlpine: release !== null } };
 }
 
-/** Inspects the neighbours whose aliases the agent has not kept, because they have nothing to do with the cluster. */
+/**
+ * Inspects the containers that share a network with the sender, for their aliases. The agent stores those only for the
+ * cluster's containers.
+ */
 async function inspectNeighbours(
   extras: RunningExtras,
   topology: Topology,

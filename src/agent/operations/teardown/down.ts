@@ -76,18 +76,20 @@ export async function teardown(
   const socket = engineSocket(system.environment, system.root);
   await using _lock = await lockDirectory(dataDir);
   const identity = await loadIdentity(dataDir);
-  // The user may now remove the network `tsflannel`. An agent that finds it still there marks it again.
+  // Delete the marker that makes the agent recreate the Docker network `tsflannel`, so that the user can remove the
+  // network. The next agent rewrites the marker if the network still exists.
   if (identity !== null) await rm(dataFiles(dataDir).managedNetwork, { force: true });
   const staysMember = !purge && (await loadClusterFile(dataDir).catch(() => 'damaged')) !== null;
-  // A member keeps its Docker networks. Their removal precedes the firewall's, which keeps the rules of remaining bridges.
-  // `uninstall` has removed them itself.
+  // A member keeps its Docker networks, and `uninstall` has already removed them. Otherwise remove them before the
+  // firewall, which keeps the rules of any bridge that remains.
   const networks =
     staysMember || isUninstalling
       ? { removed: [], stays: [] }
       : await removeDockerNetworks(socket, dataFiles(dataDir).dockerNetworks);
   const removed = [...networks.removed];
   const stays = [...networks.stays];
-  // Peers trust a member's address while it is down too, so its containers must stay out of their named networks.
+  // Peers still accept a stopped member's packets into named networks, so the rules that keep its other containers out
+  // must stay.
   const leases = staysMember ? await readLeaseCache(dataFiles(dataDir).leaseCache) : undefined;
   const isTrusted = leases?.snapshot.networks !== undefined;
   const nodeId = givenId ?? identity?.nodeId;
@@ -225,7 +227,7 @@ async function takeDockerOffLease(
     hasRun && (await isOwnSubnetFile(system, subnetFile, files.subnetFileCopy)) ? [subnetFile] : [];
   for (const path of hasRun ? [...removed, files.subnetFileCopy] : []) await rm(path, { force: true });
   const unit = new DockerUnit(system.root);
-  // Beside another program's subnet.env the drop-in reads only the copy.
+  // If another program owns subnet.env, the drop-in names only tsflannel's copy of that file.
   const hadDropIn = (await unit.removeDropIn(subnetFile)) || (await unit.removeDropIn(files.subnetFileCopy));
   const released = await releaseDocker0(system.root);
   const readers = existsSync(subnetFile) ? [] : await unit.readersOf(subnetFile);

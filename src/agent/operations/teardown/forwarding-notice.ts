@@ -36,8 +36,8 @@ const SYSCTL_DIRECTORY = '/etc/sysctl.d';
 const DOCKER_TIMEOUT_MS = 3_000;
 
 /**
- * Returns the notice; none unless Docker uses that backend and only the agent has turned forwarding on.
- * It reads the firewall's records, so it has to run before the firewall is removed.
+ * Returns the notice; none unless Docker uses that backend and only the agent has turned forwarding on. It reads the
+ * sysctls' original values from found.json, so it has to run before the firewall's removal clears them.
  */
 export async function forwardingNotices(
   system: System,

@@ -69,14 +69,15 @@ export function removalCommands(
   return `"${parts.join(' && ')}"`;
 }
 
-/** Deletes found.json, unless it still protects the host. */
+/** Deletes found.json (the settings from before the agent changed them), unless a later `down` still needs it. */
 export async function removeSpentRecord(system: System, runDir: string): Promise<void> {
   if (!(await needsRecord(system, runDir))) await removeFound(foundFile(runDir));
 }
 
 /**
- * Whether a routing filter stays. Without found.json, a later `down`, such as that of "apt purge", would remove the filter
- * and leave forwarding on. It would not touch a FORWARD policy of DROP, which stays instead on a host with only Docker.
+ * Whether found.json must stay because forwarding is still on behind tsflannel's filter. Without the file, a later
+ * `down`, as in "apt purge", would remove the filter and leave forwarding on. False where a FORWARD policy of DROP
+ * protects the host instead, because `down` would leave that policy alone.
  */
 async function needsRecord({ sysctls }: System, runDir: string): Promise<boolean> {
   const found = await new Records(foundFile(runDir), sysctls).readFound();
