@@ -214,8 +214,8 @@ const tokenFields = {
   binding: optional(boolean),
   ephemeral: optional(boolean),
   /**
-   * An estimate of how many more CA replacements outdate the token; 0 if it is outdated. Left out if more
-   * than 3 are left.
+   * An estimate of how many more CA replacements it takes to make the token unusable; 0 if it already is. Left out
+   * above 3.
    */
   caReplacementsLeft: optional(number),
 };
@@ -255,7 +255,7 @@ export const drainChange = looseObject({
   drained: boolean,
   /** The hosts that have not confirmed that they act on the change, apart from those in maintenance. */
   unconfirmed: array(nodeRef),
-  /** The host's containers that are left out for a replica, on at least one network. */
+  /** The host's containers that get no new connections on at least one network, because a replica takes over. */
   withdrawn: array(string),
   /** The host's containers that still get new connections, because they have no usable replica. */
   remaining: array(string),

@@ -77,8 +77,8 @@ const containerNetwork = openObject({
   /** The container's addresses on this network; none while it is stopped. */
   addresses: list(ip, ADDRESSES_PER_NETWORK_MAX),
   /**
-   * The container's fixed address, if that is outside its host's slice and so missing from `addresses`.
-   * `instead` is a free address in the slice.
+   * The container's fixed address, if that is outside its host's slice of the network's range and so missing from
+   * `addresses`. `instead` is a free address in the slice.
    */
   outsideSlice: optional(openObject({ address: ip, slice: cidr, instead: nullable(ip) })),
   /** Another container of its host that has the same MAC address on this network. */
@@ -141,11 +141,11 @@ export const containerFields = {
    * with data.
    */
   placedOn: optional(reportedName),
-  /** Another host on which its service of a spread project runs too, with other data. */
+  /** For a project placed by `spread`: another host that also runs this container's service, with different data. */
   alsoOn: optional(reportedName),
   /** Set if the container does not follow the placement of `spread`, as after a start without compose.spread.yaml. */
   missesPlacement: optional(boolean),
-  /** Set if the container misses its placement and cannot start, because `spread` has reserved one of its networks. */
+  /** Set if the container has `missesPlacement` and cannot start, because `spread` has reserved one of its networks. */
   onReservedNetwork: optional(boolean),
   /** The container of the same host whose network namespace it uses. */
   networkOwner: optional(reportedName),

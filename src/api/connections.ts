@@ -1,6 +1,6 @@
 /**
- * How `connections` and the web UI read a connection. Apart from applications.ts, so that the browser gets no parsers.
- * Pure.
+ * How `connections` and the web UI read a connection. Separate from applications.ts, so that the browser's bundle
+ * includes no parsers. Pure.
  */
 
 import type { Ip } from '../lib/net/ip.ts';

@@ -33,7 +33,8 @@ export function objectionTo(denials: readonly [EgressDenial, ...EgressDenial[]])
   const [{ to, missingEntry }] = denials;
   // The SDKs of clouds try the metadata service by default, also in applications that do not need it.
   if (cidrContains(LINK_LOCAL, to)) return "may be a cloud's metadata service, which hands out credentials";
-  // Only a gateway mode or a firewall rule of the administrator's makes such an entry work.
+  // Docker blocks traffic between its networks, so the entry would work only with another gateway mode or a custom
+  // firewall rule.
   if (denials.some(({ toContainer }) => toContainer))
     return 'a container on another network, which Docker closes by default; put it on a network with the client';
   return missingEntry.includes(':') ? null : 'would open all ports, for a ping or SCTP';

@@ -4,7 +4,7 @@ import { integer, ip, nullable, oneOf, openObject, type Parsed } from '../lib/te
 import { OUTCOMES, PROTOCOLS } from './applications.ts';
 
 const port = integer(0, 65_535);
-/** What an end is on the reporting host; null if it is elsewhere. */
+/** The kind of a flow's client or server, if that is on the reporting host; otherwise null. */
 const localKind = nullable(oneOf('container', 'host'));
 export type LocalKind = Parsed<typeof localKind>;
 

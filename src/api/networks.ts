@@ -83,8 +83,8 @@ export const serviceEntry = looseObject({
   address: ip,
   project: nullable(string),
   /**
-   * The running containers, by their first DNS name. `active`: this host gives it new connections. `standby`: it would,
-   * but prefers its own replicas.
+   * The running containers, by their first DNS name. `active`: this host sends the container new connections.
+   * `standby`: it would, but prefers local replicas.
    */
   replicas: array(
     looseObject({ node, name: string, address: ip, active: boolean, standby: optional(boolean) }),
@@ -128,7 +128,7 @@ export type NameClash = Parsed<typeof nameClash>;
 
 const projectNames = list(canonical('project', projectEntry), FINDINGS_MAX);
 
-/** What a host has found among all networks of its containers. Left out if it could not look. */
+/** What a host has found by checking all networks of its containers. Left out if the host could not check. */
 export const findingFields = {
   bypasses: optional(list(bypass, FINDINGS_MAX)),
   nameClashes: optional(list(nameClash, FINDINGS_MAX)),

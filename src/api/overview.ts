@@ -1,4 +1,4 @@
-/** Composes `overview` from other methods. The agent does that itself, because a request costs it more than most responses. */
+/** Composes `overview` from other methods. It runs in the agent, because one request costs less than many. */
 import type { Answer, MethodName, Params } from './protocol.ts';
 
 export type Ask = <M extends MethodName>(method: M, params: Params<M>) => Promise<Answer<M>>;

@@ -1,4 +1,4 @@
-/** What agents report about forwarded ports, and the words for it. */
+/** What agents report about forwarded ports. An entry host forwards a port's connections to a target host. */
 import {
   array,
   boolean,
@@ -41,7 +41,7 @@ export const portStatus = looseObject({ port: string, ...VERDICT });
 export type PortStatus = Parsed<typeof portStatus>;
 export type PortVerdict = Omit<PortStatus, 'port'>;
 
-/** A port with the verdict of each entry. */
+/** A port with its state as each entry host sees it. */
 export const portDetails = looseObject({
   port: string,
   onAll: boolean,

@@ -47,7 +47,7 @@ const traits = looseObject({
   udpPorts: optional(array(integer(0))),
   /** The purposes of the outgoing packets that this host's firewall drops, such as `probes`. */
   purposes: optional(array(string)),
-  /** What a failure of the firewall's tools costs. Unlike their message, it stays the same from one attempt to the next. */
+  /** What a firewall tool's failure has broken. Unlike the tool's message, it stays the same between attempts. */
   effect: optional(string),
   /** The host on which the advice is to run `recover`, now or if another host is lost. */
   recoverOn: optional(looseObject({ host: string, isLearner: boolean })),
@@ -68,7 +68,10 @@ const problemFields = looseObject({
   fix: string,
   /** The names of the other hosts that the problem is about. Absent if it is about this host. */
   peers: optional(array(string)),
-  /** The containers of this host that the problem is about. Only problems that a missed placement can cause have it. */
+  /**
+   * The containers of this host that the problem is about. Set only for problems that starting a `spread` project
+   * without compose.spread.yaml can cause.
+   */
   containers: optional(array(string)),
   /** The facts for programs. Absent if no decision needs more than the code, and from agents up to 1.2.0. */
   traits: optional(traits),

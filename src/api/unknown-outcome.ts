@@ -33,7 +33,7 @@ export function withUnknownOutcome(method: MethodName, error: TsflannelError): T
   const command = SHOWN_BY[method];
   if (command === undefined) return error;
 
-  // Only its peers list a host's WireGuard key.
+  // A host's WireGuard key appears only in the status of other hosts.
   const where = method === 'rekey' ? 'another host' : 'a voter that has a quorum';
   const check = `Run "tsflannel ${command}" on ${where} to see the outcome.`;
   const refusal: UserError = {

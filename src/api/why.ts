@@ -34,7 +34,7 @@ export interface PacketQuery {
   readonly isTunnelled: boolean;
   /** The TCP port at `dst`; left out for a ping. */
   readonly port?: number;
-  /** The address at which another agent sees the host, which says whether that is one of its own. */
+  /** The address at which another agent sees the host. The host reports whether one of its interfaces has that address. */
   readonly seenAt?: Ip;
 }
 
@@ -63,7 +63,7 @@ export const whyFields = {
   port: optional(tcpPort),
   /** A name to examine. The address that the sender gets for it replaces `ip`. */
   name: optional(text(/^[\w.-]{1,253}$/)),
-  /** The short id of the sender. `from` does not tell a sidecar from its owner. */
+  /** The short id of the sender. `from` cannot tell apart containers that share a network namespace. */
   client: optional(text(/^[\w.-]{1,64}$/)),
   /** A UDP port, in place of `port`. The restrictions are evaluated for it, and a ping is sent. */
   udpPort: optional(tcpPort),
@@ -210,7 +210,7 @@ export const LOOKUP_ADDRESSES_MAX = 64;
 
 /** What the sending container gets for a name. */
 const lookup = looseObject({
-  /** Who responds. `unknown`: the runtime may, for a neighbour whose aliases the agent has not read. */
+  /** Which DNS server responds. `unknown`: perhaps the runtime's, for a container whose aliases the agent has not read. */
   resolver: oneOf('runtime', 'cluster', 'unknown'),
   addresses: list(ip, LOOKUP_ADDRESSES_MAX),
   /** Set if the addresses are from the sender's /etc/hosts. */

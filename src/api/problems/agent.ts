@@ -10,7 +10,7 @@ const REWRITE_FILE = 'Run "tsflannel doctor --fix" to rewrite the file.';
 
 /** What is known of a host without an agent. */
 export interface StoppedAgent {
-  /** Why no agent starts, and the recovery plan. Left out if one can. */
+  /** Why the agent refuses to start on this host, and how to recover. Left out if it can start. */
   readonly mark?: { readonly text: string; readonly fix: string };
   /** To how many of the other hosts the kernel has a route. Left out if that is unknown. */
   readonly routed?: { readonly peers: number; readonly reached: number };

@@ -98,9 +98,8 @@ export function problem<Code extends ProblemCode>(
 }
 
 /**
- * Words a problem again from its facts, in the terms of a platform, because most parts of the agent do not know
- * theirs. `found` must be the object that `problem` returned: a copy, or a problem from an agent's JSON, stays as it
- * is.
+ * Rewords a problem for a platform (Docker, Podman or Kubernetes), which most parts of the agent do not know. `found`
+ * must be the object that `problem` returned: a copy, or a problem from an agent's JSON, stays as it is.
  */
 export function inTermsOf(terms: PlatformTerms, found: Problem): Problem {
   const origin = ORIGINS.get(found);

@@ -41,7 +41,7 @@ export interface ClosedOutput {
   readonly drops: readonly (OutgoingDrop & { readonly purpose: Purpose })[];
 }
 
-/** The most commands in one advice. The advice for further packets follows when these are accepted. */
+/** The most commands in one piece of advice. The rest are shown once the user has run these. */
 const COMMANDS_MAX = 16;
 
 const DROPPED_PINGS = {
@@ -76,12 +76,12 @@ function closedText({ names, drops }: ClosedOutput): string {
   return `A firewall rule on this host (${drops[0]?.rule}) drops new outgoing packets to ${list(names)}: ${packets}.${effect}`;
 }
 
-/** The peers to which, by these problems, this host's firewall drops the packets of one purpose. */
+/** The peers to which `problems` say that this host's firewall drops the packets of one purpose. */
 export function peersWithDrops(problems: readonly Problem[], purpose: Purpose): readonly string[] {
   return problems.flatMap(({ traits, peers = [] }) => (traits?.purposes?.includes(purpose) ? peers : []));
 }
 
-/** The commands that put the accepts before the drops, and how to keep those that a reboot would undo. */
+/** The commands that insert accept rules before the dropping rules, and how to make those rules survive a reboot. */
 export function acceptAdvice(drops: readonly OutgoingDrop[]): string {
   if (drops.some(({ rule }) => isFirewalldRule(rule))) {
     const packets = [...new Set(drops.map(({ accept }) => acceptInWords(accept)))];

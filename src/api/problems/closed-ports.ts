@@ -35,7 +35,7 @@ export interface ClosedPorts {
   readonly openings: readonly Opening[];
 }
 
-/** The most openings in one advice. The advice for further senders follows when these are permitted. */
+/** The most openings in one piece of advice. The rest are shown once the user has applied these. */
 const OPENINGS_MAX = 8;
 
 const OPENINGS: readonly Opening[] = [

@@ -215,8 +215,8 @@ export function unknown(text: string, fix: string): Conclusion {
 }
 
 /**
- * Adds a further obstacle to a cause whose fix opens something. That fix is left out, because it would not help before
- * the further obstacle is gone.
+ * Combines two causes. The fix of `first`, which opens access to something, is left out: it would not help until
+ * `further` is fixed.
  */
 export function withFurtherObstacle(first: Conclusion, further: Conclusion): Conclusion {
   const text = `${first.text} That is not the only obstacle. ${further.text}`;

@@ -44,7 +44,10 @@ export interface Definition<Facts, Cause extends string, Terms = PlatformTerms> 
    * `doctor` hides such a problem on a host where no agent may start.
    */
   readonly fixNeedsAgent?: true | ((facts: Facts) => boolean);
-  /** Set if the agent knows more than `doctor` can read, such as other hosts' containers. `doctor` then keeps the agent's report. */
+  /**
+   * Set if the agent knows more than `doctor` can read, such as other hosts' containers. `doctor` then shows the
+   * agent's finding instead of its own.
+   */
   readonly isJudgedByAgent?: true;
   /** Example facts for the generated reference, one set for each variant of the text. `Facts` is inferred from them. */
   readonly examples: readonly Facts[];

@@ -221,7 +221,8 @@ export const DOCKER_PROBLEMS = {
       `${name} ${isRunning ? 'will fail at its next start' : 'cannot start'}: ${file} sets --bip, but the ${name} network tsflannel already has ${subnet}.`,
     fix: ({ isRunning }, runtime) => {
       const removeNetwork = `remove the containers of that network and run "${runtime.cli} network rm tsflannel"`;
-      // Until --bip is back, an agent that has missed the removal recreates the network.
+      // Restore --bip before removing the network. Otherwise an agent that has missed the removal recreates the
+      // network.
       return isRunning
         ? `To use docker0, ${removeNetwork}. To keep the network, take --bip out of that file.`
         : `Take --bip out of that file, and run "systemctl daemon-reload && systemctl reset-failed ${runtime.unit} && ${runtime.restart}". To use docker0 instead, then put --bip back, ${removeNetwork}, and restart ${runtime.name} again.`;

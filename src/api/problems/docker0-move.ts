@@ -7,7 +7,7 @@ export type Docker0Move =
   | { readonly kind: 'restart' }
   /** Nothing sets `--bip`, and systemd starts Docker by its usual unit. */
   | { readonly kind: 'drop-in' }
-  /** The file is a later drop-in, which discards the options of tsflannel's. */
+  /** `file` is a drop-in that systemd reads after tsflannel's, and that overrides its options. */
   | { readonly kind: 'overridden'; readonly file: string }
   /** The file sets another subnet; null if it is not known where Docker's options come from. */
   | { readonly kind: 'options'; readonly file: string | null }

@@ -48,8 +48,8 @@ export function shownProblems(problems: readonly Problem[]): readonly Problem[] 
 }
 
 /**
- * The problems for the text of `status`, whose reader stops at the first step. It folds more than
- * `explainedBy` does, and leaves the alternatives for a missing quorum to `doctor`.
+ * The problems for the text of `status`, whose reader follows only the first advice. Hides more consequences than
+ * `explainedBy` does, and leaves the alternative fixes for a missing quorum to `doctor`.
  */
 export function briefProblems(status: Status): readonly Problem[] {
   const causes = status.problems.filter(isCause).filter((each) => !repeatsNoQuorum(each, status.problems));
@@ -113,7 +113,7 @@ function followsNoQuorum(cause: Problem, other: Problem, status: Status): boolea
     return (
       lacksCause(other) && isAbout(cause, other) && quorumStep(cause.peers ?? [], status).starts === 'hosts'
     );
-  // This problem repeats the error of a write, with its advice to recover.
+  // Without a quorum, `names-not-shared` only repeats the no-quorum error of a failed write.
   if (other.code === 'names-not-shared') return traitsOf(other).cause === 'no-quorum';
   return other.code === 'no-lease' || followsAbsence(cause, other);
 }
@@ -145,8 +145,8 @@ function closesPorts({ code }: Problem): boolean {
 }
 
 /**
- * Adds the unreachable hosts to a warning about closed ports. It then replaces their errors, and so becomes
- * an error.
+ * Adds the unreachable hosts to a warning about closed ports. The warning then replaces those hosts' errors, and so
+ * becomes an error itself.
  */
 function withCutOffHosts(closed: Problem, cutOff: readonly Problem[]): Problem {
   const hosts = cutOff.flatMap(({ peers = [] }) => peers);
@@ -218,7 +218,8 @@ function mergeRepeated<P extends Problem>(problems: readonly P[], scopeOf: (prob
     const peers = [...new Set(same.flatMap((problem) => problem.peers ?? []))];
     const others = [...new Set(same.flatMap(subjectsOf))].filter((name) => !subjectsOf(first).includes(name));
     if (others.length === 0) return first;
-    // A fault of this host has one text for all the peers that it cuts off, and they do not share the fault.
+    // Identical texts describe one fault of this host that cuts off several peers, so "The same applies to" would be
+    // wrong.
     if (same.every(({ text }) => text === first.text)) return { ...first, peers };
 
     const text = sentencesOf(first.text)
@@ -228,7 +229,7 @@ function mergeRepeated<P extends Problem>(problems: readonly P[], scopeOf: (prob
   });
 }
 
-/** The hosts that have the fault. The problem of a restored host also lists those whose absence it explains. */
+/** The hosts that have the fault. For OUTSIDE_HOSTS that is the first of `peers`; the others are only affected. */
 function subjectsOf({ code, peers = [] }: Problem): readonly string[] {
   return OUTSIDE_HOSTS.some((outside) => outside === code) ? peers.slice(0, 1) : peers;
 }

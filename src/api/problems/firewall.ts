@@ -23,8 +23,8 @@ export interface BlockedForwarding {
   readonly ranges: readonly string[];
   readonly firewalld: FirewalldSteps | null;
   /**
-   * The rules to reorder, if reordering DOCKER-USER lets the pods' traffic pass. An accept there would bypass
-   * their policies.
+   * The rules of DOCKER-USER to reorder, if that lets the pods' traffic pass. An accept rule there would bypass the
+   * pods' network policies.
    */
   readonly detour?: BlockedDetour | null;
 }

@@ -4,10 +4,10 @@ import { DOCKER_TERMS, type PlatformTerms } from './runtime-terms.ts';
 
 /** How messages name firewalld's strict mode. See src/dataplane/firewall/strict-forwarding.ts. */
 export const STRICT_FIREWALLD = 'firewalld has StrictForwardPorts=yes';
-/** The most rules in one advice. The advice for further ports follows when these are permitted. */
+/** The most rules in one piece of advice. The rest are shown once the user has added these. */
 const RULES_MAX = 4;
 const HOST_POLICY = 'tsflannel-host';
-/** The most flows in one advice. The advice for further flows follows when these are permitted. */
+/** The most flows in one piece of advice. The rest are shown once the user has permitted these. */
 const FLOWS_MAX = 16;
 /**
  * The priority of the policy for ranges: late, so that the administrator's own policies come first. Only the
@@ -55,8 +55,8 @@ export type FirewalldSteps = DockerZoneSteps | RangeSteps;
 
 export interface Permit {
   /**
-   * An address that no packet is sent to, so that the forward-port rule changes no packet. It shows what the rule
-   * is for.
+   * An address that no packet is sent to, so that the forward-port rule changes no packet. The choice of address hints
+   * at the rule's purpose.
    */
   readonly unused: string;
   /** The ports to permit, each as `80/tcp`, `5000-5010/udp` or `PORT/tcp`. */

@@ -1,6 +1,6 @@
 /**
- * Decides what a learner may read of another host's problems. Many texts name that host's own containers, Docker networks,
- * routes or clients, so only the areas listed here keep theirs. Pure.
+ * Decides what a learner may read of another host's problems. Many texts name that host's own containers, Docker
+ * networks, routes or clients, so only the problems in OPEN_AREAS keep their full text. Pure.
  */
 import { array, looseObject, unlessMalformed } from '../../lib/text/strict-json.ts';
 import { type Problem, parseProblem } from '../status.ts';

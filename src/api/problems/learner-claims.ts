@@ -1,4 +1,4 @@
-/** The problem of a learner that contradicts this host, and is not believed. */
+/** The problem of a learner that contradicts this host. Learners are not trusted, so the claim is only reported. */
 import { commandWord, defineForRaft, list } from './definition.ts';
 import { type Losses, withLosses } from './losses.ts';
 import { LEARNER_TAKES_OVER } from './recovery-advice.ts';
@@ -44,8 +44,8 @@ export type ClaimKind = keyof typeof CLAIMS;
 export const CLAIMS_OF_CHANGES: readonly ClaimKind[] = ['rollback', 'history', 'removal'];
 
 /**
- * The advice for a possible clone of the only voter. No other voter could reject such a clone, so it keeps running,
- * and the learner rejoins the original.
+ * The advice for an only voter that may be a clone. With no other voter to reject it, a clone keeps running, while the
+ * learner rejoins the original.
  */
 const IF_CLONE = 'If this host is a clone and its original runs, run "tsflannel down --purge" here instead.';
 

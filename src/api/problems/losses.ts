@@ -2,7 +2,7 @@
 import { shortList } from '../../lib/errors.ts';
 import { list } from './definition.ts';
 
-/** What some hosts say that they have, and the host whose state is kept lacks. Nothing verifies it. */
+/** Unverified changes that some hosts report, and that the kept host (whose state survives the recovery) lacks. */
 export interface Loss {
   readonly hosts: readonly string[];
   /** The lost changes, such as `network shop` or `the other version of network shop`. */

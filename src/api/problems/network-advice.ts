@@ -29,13 +29,13 @@ export function serviceNetworkChange(service: string, key: string, kept: readonl
 }
 
 /**
- * The advice for a spread project, in place of advice to join a network, which could give clients a second
- * database.
+ * The advice for a project that `spread` has placed on several hosts. It replaces the advice to join a network, which
+ * could connect clients to a second copy of the database.
  */
 export const RESTORE_PLACEMENT =
   'In the project\'s directory, run its "tsflannel spread" line again, which restores .env and names any container to remove. Wherever Compose gets -f options, end them with "-f compose.spread.yaml".';
 
-/** An address outside its host's slice. `instead` is a free one in the slice. */
+/** A container's address outside its host's slice of the network's range. `instead` is a free address in the slice. */
 export interface FixedAddress {
   readonly address: string;
   readonly slice: string;

@@ -25,8 +25,8 @@ export const NETWORK_CAUSES = {
       'Put the two containers on a further network. For the commands, run this one again with their names.',
     ),
   /**
-   * A client with host networking lacks host access. `others` are the hosts that have access, whose list the option
-   * would replace. `name` is null for an address.
+   * A client with host networking lacks host access. `others` are the hosts that have access, which the command repeats
+   * because --host-access replaces the list. `name` is null for an address.
    */
   noHostAccess: (
     client: string,

@@ -49,7 +49,7 @@ interface Faults extends NatFaults {
     direction: 'in' | 'out';
     /** The address of the host at the other end; null if it may change. */
     other: Ip | null;
-    /** The ports that the firewall closes, which only its own host knows. Empty if the rule singles out the tunnel. */
+    /** The closed ports, known only to the firewall's host. Empty if the port is open but the rule targets the tunnel. */
     closed: readonly ClosedPorts[] | null;
     /** The drops of the outgoing packets, which only its own host knows. */
     drops?: readonly OutgoingDrop[];
@@ -77,7 +77,7 @@ interface Faults extends NatFaults {
   'tunnel-blocked': Blocked & {
     tunnel: TunnelPort;
     nat: readonly NatHost[];
-    /** True if a host is behind NAT, which only an encrypted network passes by itself. */
+    /** True if a host is behind NAT. Only an encrypted network works through NAT without a forwarded port. */
     needsEncryption?: boolean;
     suspect: { host: string; rule: string } | null;
   };

@@ -22,9 +22,9 @@ export interface BlockedPods {
 
 /** Why traffic between pods cannot skip a drop in DOCKER-USER. Both rules are given as commands. */
 export interface BlockedDetour {
-  /** The rule of DOCKER-USER that is or leads to a drop which names no pod. */
+  /** The rule of DOCKER-USER that drops packets, directly or in a chain that it jumps to, without selecting pods. */
   readonly drop: string;
-  /** A later rule that has a set, or is native. */
+  /** A later rule that matches an ipset, or is a native nftables rule. */
   readonly obstacle: string;
 }
 

@@ -1,6 +1,7 @@
 /**
- * Lets a part log its problems at once, however briefly they last; the agent's StatusLog writes all others. Each is
- * logged again only if it was gone in between. Two that differ only in "(and N more like it)" count as the same.
+ * Lets a component log its problems at once, however briefly they last; the agent's StatusLog logs all other problems.
+ * A problem is logged again only if it was gone in between. Two that differ only in "(and N more like it)" count as the
+ * same.
  */
 
 import type { Log, ProcessLog } from '../../lib/logging/log.ts';
@@ -13,7 +14,7 @@ interface PlatformLog extends Log {
   readonly terms?: PlatformTerms;
 }
 
-/** Returns a log to which problems are written in `terms`. */
+/** Returns a log that words problems for a platform: Docker, Podman or Kubernetes. */
 export function withTerms(log: ProcessLog, terms: PlatformTerms): ProcessLog & PlatformLog {
   return {
     terms,

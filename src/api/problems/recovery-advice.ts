@@ -26,7 +26,7 @@ export interface DatabaseDamage extends OtherCopies {
   readonly isOnlyVoter: boolean;
   /** The recovery plan, if the hosts that respond show that this one cannot rejoin by itself. */
   readonly recoveryPlan: { readonly text: string; readonly traits: Traits } | null;
-  /** Why the cluster has not given this host a new replica. Only a user can remove a final obstacle. */
+  /** Why the cluster has not given this host a new replica. With `isFinal`, the user has to act. */
   readonly obstacle: { readonly text: string; readonly isFinal: boolean } | null;
 }
 

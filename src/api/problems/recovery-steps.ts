@@ -10,7 +10,7 @@ export interface Survivor {
 }
 
 export type Step =
-  /** The host rejoins. `contact` is set if it may know no member of the cluster that stays. */
+  /** The host rejoins. `contact` is a member's address, for a host that may know none of the remaining members. */
   | { readonly kind: 'rejoin'; readonly host: string; readonly contact?: string }
   /** The host has missed a recovery. */
   | { readonly kind: 'join'; readonly host: string; readonly voter: string }
@@ -26,8 +26,8 @@ export type Step =
     }
   | ({ readonly kind: 'recover' } & Survivor)
   /**
-   * Nothing is known of a host whose state may be the newest. `ask` is for one behind NAT, or at an unknown
-   * address. `ifLost` is null if no other host has a state.
+   * The host may have the newest state, but has not responded. `ask`: it is behind NAT or at an unknown address, so the
+   * user has to check there. `ifLost` is null if no other host has a state.
    */
   | { readonly kind: 'start' | 'ask'; readonly host: string; readonly ifLost: Survivor | null }
   /** This host is a clone, which has its original's name, or is no longer a member. */

@@ -1,4 +1,4 @@
-/** The problems of hosts that cannot take part in their cluster as they are. Their advice is the recovery plan. */
+/** The problems of hosts that cannot take part in the cluster, as after a restore. The fix is a recovery step. */
 import { defineForRaft } from './definition.ts';
 import { LOSSES_EXAMPLE, type Losses, withLosses } from './losses.ts';
 import { type Step, stepText, stepTraits } from './recovery-steps.ts';
@@ -59,7 +59,8 @@ export const RESTORED_HOST_PROBLEMS = {
     traits: ({ step }) => stepTraits(step),
     fix: ({ step }) => stepText(step),
   }),
-  // Any host can present an unknown CA, so this does not hide the advice for a missing quorum.
+  // Not a cause of `no-quorum`: any host can present an unknown CA, which must not hide the advice for a missing
+  // quorum.
   'ca-outdated': defineForRaft({
     title: 'Host has missed too many CA replacements',
     severity: 'error',

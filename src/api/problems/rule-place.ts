@@ -2,7 +2,7 @@
 import type { Family } from '../../lib/net/ip.ts';
 import { commandWord } from './definition.ts';
 
-/** The place in a chain where an accept overrides a drop, but no rule before that drop. */
+/** Where to insert an accept rule: directly before the dropping rule, so that all earlier rules still apply. */
 export interface RulePlace {
   /** `nft`, or a command such as `ip6tables-legacy`. */
   readonly tool: string;

@@ -30,7 +30,7 @@ export const DOCKER_TERMS: RuntimeTerms = {
 /**
  * The terms for Kubernetes. With `--kube-subnet-mgr` the agent is a pod: its settings are in a ConfigMap, and it has no
  * systemd, no Raft cluster and no access to the node's /etc. These terms have no commands, so advice that uses a
- * runtime's needs a variant to compile.
+ * runtime's command does not compile without a variant for Kubernetes.
  */
 interface KubernetesTerms {
   readonly name: 'Kubernetes';

@@ -1,4 +1,4 @@
-/** How `status`, `why` and `connections` word the drops between hosts that cannot exchange their lists. Pure. */
+/** How `status`, `why` and `connections` word drops between hosts that cannot exchange container lists. Pure. */
 
 export const LIST_EXCHANGE_FIX: string =
   'Start the agent there and that of a voter, or upgrade it. Without a voter, both firewalls must accept ' +
