@@ -1,4 +1,4 @@
-/** Opens a URL in the browser of the person at the terminal. Under sudo that is not root, whom browsers refuse. */
+/** Opens a URL in the user's browser. Under sudo it runs as the invoking user, because browsers refuse root. */
 import { spawn } from 'node:child_process';
 import { runTool } from '../linux/tools.ts';
 import { type Environment, TOKEN_VARIABLE } from './options.ts';

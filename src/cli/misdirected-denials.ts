@@ -7,7 +7,7 @@ import type { Context } from './context.ts';
 export interface SortedDenials {
   /** The denials for which a label may be suggested. */
   readonly intended: readonly Denial[];
-  /** A warning for each other denial, and for each network that was not checked on all hosts. */
+  /** A warning for each denial that is left out of `intended`, and for each network that was not checked on all hosts. */
   readonly warnings: readonly string[];
 }
 

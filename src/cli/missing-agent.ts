@@ -27,7 +27,8 @@ export async function explainMissingAgent(error: unknown, context: Context): Pro
  */
 async function obstacleMessage({ directories, deps }: Context): Promise<Message | null> {
   const { nodeDirectory } = await import('../cluster/state/leases/node-record.ts');
-  // A missing agent cannot tell its platform. This directory exists before the node's record, which needs the API server.
+  // Recognise a Kubernetes node by this directory. Unlike the node's record file in it, it exists even if the API
+  // server was never reached.
   const isNode = existsSync(nodeDirectory(directories.runDir));
   const { isMarked } = await import('../cluster/recovery/marks.ts');
   if (!isNode && !(await isMarked(directories.dataDir))) return null;

@@ -93,7 +93,8 @@ export class PathComparison {
 
   #isLost(id: string, peer: PeerStatus): boolean {
     if (peer.path !== 'unproven' || this.#responding.has(id)) return !isUp(peer);
-    // Every new tunnel is unverified at first, so an early report means nothing, and the other host's newer one overrides it.
+    // Every new tunnel is unverified at first, so count the path as lost only if the report came after the settling
+    // time, and the peer does not report the path as up.
     return this.#settled.has(id) && !isUp(this.#responding.get(peer.id)?.peers.get(id));
   }
 

@@ -123,7 +123,8 @@ async function listConnections(context: Context, name: string | undefined): Prom
   const folded = new Set(
     shown.filter(({ unavailableHost: host }) => host && host.name.toLowerCase() !== name?.toLowerCase()),
   );
-  // A service that has gone with its host keeps its rows, because its clients have no other replica.
+  // Keep the failing rows of a service whose only replicas were on an unavailable host. Other such rows become one
+  // note.
   const rows = shown.filter((one) => !folded.has(one) || (lacksReplica(one) && isFailing(one)));
   const none = isFound
     ? `No connections${folded.size > 0 ? ' between available hosts' : ''}.`

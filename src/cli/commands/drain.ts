@@ -13,7 +13,7 @@ import { wrap } from '../text/format.ts';
 const NAMED_MAX = 20;
 /**
  * How long to wait for DNS caches, which round up to whole seconds. This also covers Traefik, which applies changes
- * every two.
+ * every two seconds.
  */
 const CACHE_MS = (DNS_TTL_SECONDS + 1) * 1_000;
 

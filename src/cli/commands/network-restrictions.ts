@@ -102,7 +102,10 @@ function listOf(
   };
 }
 
-/** Parses a list of entries. An empty text is invalid: it is more likely an unset variable than the wish to cut off the proxy. */
+/**
+ * Parses a list of entries. An empty text is invalid: it is more likely an unset variable than a wish to clear the
+ * list, which could cut off a proxy.
+ */
 function parseList(
   text: string,
   parseEntry: (entry: string) => string | undefined,

@@ -67,7 +67,7 @@ function remarkOnProtocol({ output }: Context, lists: readonly string[]): void {
   }
 }
 
-/** Adds a hint to the error for `--on ALL`. That may be the name of a host, so only `all` means all hosts. */
+/** Adds a hint to the error for `--on ALL`. `ALL` may be a host's name, so only `all` means all hosts. */
 async function withHintAtAll(error: unknown, on: readonly string[], context: Context): Promise<unknown> {
   if (!(error instanceof TsflannelError) || error.refusal.code !== 'no-such-member') return error;
   const word = on.find((host) => host !== 'all' && host.toLowerCase() === 'all');

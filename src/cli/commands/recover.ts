@@ -1,6 +1,7 @@
 /**
  * `recover --force-new-cluster`: begins a new epoch of the cluster from this host alone, after most voters are lost for
- * good. It stops a running agent only if that advises the recovery. `--dry-run` shows what this host holds, so that the best survivor can be chosen.
+ * good. It stops a running agent only if the agent's status advises recovering here. `--dry-run` shows what this host
+ * holds, so that the best survivor can be chosen.
  */
 
 import { join } from 'node:path';
@@ -63,7 +64,7 @@ export const recover: CommandSpec = {
   },
 };
 
-/** The problem for which the agent of this host advises this command; else null. Any other agent makes the command fail. */
+/** The problem for which this host's agent advises `recover`; else null, and a running agent fails the command. */
 async function recoveryAdvice(context: Context): Promise<Problem | null> {
   try {
     const { node, problems } = await context.ask('status', {});
@@ -114,7 +115,8 @@ async function recoverInPlaceOfAgent(context: Context, advice: Problem): Promise
 
 async function beginEpoch(context: Context, survey: Survey, start: string | null): Promise<Report> {
   const begun = await (await context.deps.recovery()).recover(optionsOf(context));
-  // The backups belong to the old epoch, and would lead to a second epoch with the number of this one.
+  // Advise a new snapshot. Restoring a backup of the old epoch would start a second epoch with the same number as this
+  // one.
   const afterwards = natAdvice(survey, 'run "tsflannel snapshot save FILE" here, copy FILE to');
   const report = await newEpochReport(context, begun, afterwards, start);
   return { ...report, document: { ...begun, changed: true, losses: survey.losses } };
@@ -124,7 +126,7 @@ function lossesOf({ node, losses }: Survey): string {
   return lossText({ kept: node.name, losses }, LOSS_LIMITS);
 }
 
-/** Prints the losses, unless the user has just read them in the question. `--yes` skips that. */
+/** Prints the losses, unless the user has just read them in the question. With `--yes` the question was not shown. */
 function showLosses({ flags, output }: Context, survey: Survey, question: string): void {
   const text = lossesOf(survey);
   if (text !== '' && (flags.isOn(YES) || !question.includes(text))) output.remark(text);

@@ -41,7 +41,7 @@ export const spread: CommandSpec = {
         `--${mode.name} takes no host or placement, because it acts on this host.`,
         `Give --${mode.name} without a host, in the project's directory on the host that you mean.`,
       );
-    // A move that runs at the same time would lose its record.
+    // Lock the project. Otherwise a concurrent `spread` that moves a service would lose its saved progress.
     await using _lock = flags.isOn(DRY_RUN) ? null : await lockProject(process.cwd());
     await (mode === LEAVE ? leaveProject(context) : undoSpread(context));
   },

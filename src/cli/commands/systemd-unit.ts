@@ -197,7 +197,10 @@ async function ownerWarnings(...paths: readonly string[]): Promise<readonly stri
   return warnings;
 }
 
-/** Returns the closing advice. deploy/install-over-ssh.sh removes that for a new host by its first and last words. */
+/**
+ * Returns the closing advice. deploy/install-over-ssh.sh finds the text for a new host by its first and last words, to
+ * remove it.
+ */
 async function nextStep(): Promise<string> {
   if (!isMember())
     return (

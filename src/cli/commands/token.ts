@@ -94,7 +94,7 @@ function bindingWarning({ binding, olderVoters }: CreatedToken): string | null {
   );
 }
 
-/** The role that a host can get by joining. Unless a learner's token is binding, the cluster may promote it. */
+/** The role that a host gets by joining; `auto` if the cluster may promote the learner, which `binding` forbids. */
 function roleText({ role, binding, ephemeral }: TokenEntry): string {
   if (ephemeral) return `${role}, ephemeral`;
   return role === 'learner' && !binding ? 'auto' : role;

@@ -1,4 +1,4 @@
-/** `docker-opts --format cni`: prints the CNI configuration, or has the agent keep it. */
+/** `docker-opts --format cni`: prints the CNI configuration, or has the agent write it and keep it up to date. */
 import { existsSync } from 'node:fs';
 import { copyFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
@@ -53,8 +53,8 @@ export async function printCniConfig(context: Context, options: CniOptions): Pro
 }
 
 /**
- * Has the agent keep the CNI configuration. Without `directory`, the folder is that of the last call, that of a printed
- * copy, or the usual one.
+ * Has the agent maintain the CNI configuration. Without `directory`, it uses the folder of the last call, else the
+ * folder in which the user has saved this command's output, else the default.
  */
 export async function applyCniConfig(
   context: Context,
@@ -116,7 +116,7 @@ function defaultDirectory(root: string): string {
 }
 
 /**
- * Warns of settings that the agent's configuration drops, and saves the printed copy that it replaces under a name that
+ * Warns of settings that the agent's configuration drops. Backs up the file that it replaces, under a name that
  * runtimes ignore.
  */
 async function warnOfDroppedSettings(
@@ -157,7 +157,8 @@ async function requireFreeBridge(
   record: ChosenRecord,
   subnets: readonly Cidr[],
 ): Promise<void> {
-  // The bridge of a printed copy may have a former subnet, which `status` reports.
+  // Skip the check if the folder has tsflannel's own configuration. Its bridge may still have a former subnet, which
+  // `status` reports.
   if (readCniFolder(context.root, record.directory).some(isOwnCniFile)) return;
   const bridge = bridgeOfCni(record.network);
   const interfaces = await readInterfaces(context);
@@ -171,7 +172,10 @@ async function requireFreeBridge(
   );
 }
 
-/** Stores the record, and resolves when the agent has acted on it. The service gets a writable folder only by a restart. */
+/**
+ * Stores the CNI settings, and resolves when the agent has applied them. The systemd service has to restart before it
+ * can write to a new folder.
+ */
 async function tellAgent(context: Context, applied: AppliedCni, record: CniRecord | null): Promise<void> {
   const { root, services, directories } = context;
   await applied.record.update(record);

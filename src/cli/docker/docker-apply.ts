@@ -64,7 +64,10 @@ export interface RunningEngine extends EngineInfo {
   readonly networks: readonly EngineNetwork[];
 }
 
-/** Throws TsflannelError (exit 7) if daemon.json gives docker0 the network's subnet. Its other options do a network no harm. */
+/**
+ * Throws TsflannelError (exit 7) if daemon.json gives docker0 the network's subnet. The file's other options do not
+ * conflict with the network.
+ */
 export async function requireSeparateBip(unit: DockerUnit, options: DockerOptions): Promise<void> {
   const bip = await readDaemonJsonBip(unit);
   if (bip === null || !overlapsSubnet(bip.subnet, options)) return;
@@ -100,7 +103,8 @@ export async function applyNetwork(
     const plan = planNetwork(networks, client.apiMinor, networkSettings(options), runtime, usedRanges);
     if (plan.kind === 'create') await requireNoWaitingBip(unit, options, socket === DEFAULT_SOCKET);
     const applied = await applyPlan(plan, client, options, runtime, usedRanges);
-    // An unreachable engine shows only now if it had no bridge before, or if the host has a docker0 of its own.
+    // Check again that the engine's bridges are in this network namespace. The first check cannot tell if the engine
+    // had no bridge yet, or if the host has a docker0 of its own.
     if (plan.kind === 'create')
       await requireReachable(client, runtime).catch(async (error: unknown) => {
         if (error instanceof TsflannelError) await client.delete(`/networks/${NETWORK_NAME}`);
@@ -260,7 +264,7 @@ export async function applyDropIn(
       `The Docker network ${NETWORK_NAME} has the subnet of this host, so docker0 cannot have it.`,
       `Remove it first: "docker network rm ${NETWORK_NAME}".`,
     );
-  // A copy under a later name would override the new file, so it is updated instead.
+  // A copy of the drop-in whose name sorts later would override a new file, so that copy is updated instead.
   const isLate = (path: string): boolean => basename(path) >= basename(unit.dropInPath);
   const installed = (await unit.files()).findLast((file) => unit.isOwn(file) && isLate(file.path));
   const path = installed?.path ?? unit.dropInPath;

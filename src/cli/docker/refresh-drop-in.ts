@@ -19,8 +19,8 @@ export interface Refreshed {
 
 /**
  * Rewrites the drop-in if it is outdated; never restarts Docker. Throws TsflannelError if the file cannot be written,
- * or systemd does not reload. Only an installation gives `program`, because the step that names it must not change
- * while Docker starts.
+ * or systemd does not reload. Only `service install` passes `program`: the drop-in's line that runs tsflannel must not
+ * change while Docker starts.
  */
 export async function refreshDropIn(
   unit: DockerUnit,
@@ -47,8 +47,8 @@ function effectOfRewrite({ text, change }: InstalledDropIn): string {
 }
 
 /**
- * Whether the drop-in may be rewritten without the user. A change that an earlier release has hidden may be long
- * forgotten, so only the user may let it take effect.
+ * Whether the drop-in may be rewritten without the user. The drop-in of an earlier release may have hidden a
+ * long-forgotten change of Docker's unit, so only the user may let it take effect.
  */
 async function mayRewrite(unit: DockerUnit, installed: InstalledDropIn): Promise<boolean> {
   const { text, isEdited, change, losesOptionsFile } = installed;
@@ -61,9 +61,9 @@ async function mayRewrite(unit: DockerUnit, installed: InstalledDropIn): Promise
 }
 
 /**
- * Replaces the drop-in and reloads systemd. Changes both the file and what systemd has loaded, or neither. With only the
- * file changed, neither the next start nor `status` would see that systemd still has the old command. So this also outlasts
- * the SIGTERM of the drop-in's time limit.
+ * Replaces the drop-in and reloads systemd. Changes both the file and what systemd has loaded, or neither. With only
+ * the file changed, neither the next start nor `status` would see that systemd still has the old command. So it ignores
+ * the SIGTERM that the drop-in's time limit sends.
  */
 async function replace(
   unit: DockerUnit,

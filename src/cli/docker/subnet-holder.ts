@@ -1,6 +1,6 @@
 /**
- * Keeps `docker-opts` and `--docker` from giving this host's subnet to a second runtime unnoticed. What changes the host is
- * refused. What only prints gets a warning, because scripts start Docker with that output.
+ * Keeps `docker-opts` and `--docker` from giving this host's subnet to a second runtime unnoticed. A command that would
+ * change the host is refused. One that only prints options just warns, because scripts start Docker with that output.
  */
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';

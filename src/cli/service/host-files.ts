@@ -59,7 +59,7 @@ export async function removeHostFiles(shipped: string): Promise<readonly string[
       const found = await readIfPresent(place);
       if (found === undefined) continue;
       const isCopy = place !== path;
-      // Such a file is the administrator's own, or from "doctor --fix".
+      // A file without COPY_NOTE was written by the administrator or by "doctor --fix", and stays.
       if (isCopy && !found.includes(COPY_NOTE)) continue;
       const isEdited = isCopy ? !isUneditedCopy(place, found) : path.startsWith('/etc/') && found !== text;
       if (isEdited) notes.push(`Kept ${place}, which was edited.`);

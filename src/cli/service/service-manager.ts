@@ -47,7 +47,7 @@ export const systemd: ServiceManager = {
   isEnabled: () => succeeds('is-enabled', UNIT),
   enable: () => change('get enabled', ['enable', UNIT]),
   async enableAndStart() {
-    // Before version 255, systemd lets a start wait for the end of the pause.
+    // Stop first: before version 255, systemd delays a start until the restart pause (restart-pause.ts) has ended.
     if (hasRestartPause()) await systemd.stop();
     await change('start', ['enable', '--now', UNIT]);
   },

@@ -58,7 +58,7 @@ export function bypassText(
 
   const source = dataDir.replaceAll('\\', '\\134').replaceAll(' ', '\\040');
   const entry = `${source} ${DEFAULT_DATA_DIR} none bind,nofail 0 0`;
-  // The first line break ends a last line that has none.
+  // The leading line break is for an fstab that does not end with one.
   const mount = [
     `printf '\\n%s\\n' ${shellWord(entry)} >>/etc/fstab`,
     `systemctl daemon-reload && mkdir -p ${DEFAULT_DATA_DIR} && mount ${DEFAULT_DATA_DIR}`,

@@ -81,7 +81,7 @@ export async function setUpHost<R extends Ready>(ofUser: Context, plan: SetupPla
       (await startOrConfirm(context, setup))
     );
   } catch (error) {
-    // The removal may have been under way while the contacts were asked.
+    // The cluster may have removed this host just after the first check, so check again.
     const isRemoved = error instanceof TsflannelError && error.refusal.code === 'removed';
     const returned = isRemoved ? await returnIfExcluded(context, setup) : null;
     if (returned !== null) return returned;
@@ -119,14 +119,16 @@ async function returnIfExcluded<R extends Ready>(
   const exclusion = await exclusionOf(membership, given.contacts ?? []);
   if (exclusion === null) return null;
   if (exclusion === 'recovered' && isRepeated) {
-    // Local containers need the agent even so. An agent in the foreground reports the recovery itself.
+    // The token predates the recovery, so the join fails. Start the agent anyway, because local containers need it. An
+    // agent in the foreground reports the recovery itself.
     const isBackground = context.flags.isOn(DETACH) || context.flags.isOn(DOCKER);
     if (isDetached(context) || !(isBackground || (await hasAgent(context)))) return null;
     await restartAgent(context);
     throw tokenOfOlderEpoch(membership);
   }
   const report = (ready: R): Report => returnReport(setup.report(ready), ready);
-  // An ordinary join enters a newer epoch.
+  // After a recovery the ordinary join works, and moves this host to the new epoch. Only a removed host needs
+  // `launchExpired`.
   const rejoin = exclusion === 'expired' ? { ...setup, launch, report } : setup;
   if (isDetached(context) || !(await hasAgent(context)))
     return await startOnceReplaceable(context, () => start(context, rejoin), waitEndMs);
@@ -223,7 +225,10 @@ function repeatedDocument(
   return command === 'init' ? { clusterId, token: null, joinCommand: null, node, lease } : { node, lease };
 }
 
-/** Records the command. A failure is only reported: the host is set up, and `init` has yet to show its token. */
+/**
+ * Stores the command's arguments for `--if-needed`. A failure is only reported: the host is set up, and `init` has yet
+ * to show its token.
+ */
 async function record(context: Context, given: SetupArguments, clusterId: string): Promise<void> {
   const { dataDir } = context.directories;
   try {

@@ -5,7 +5,7 @@ import { pollUntil } from '../../lib/async/poll.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import type { Context } from '../context.ts';
 
-/** How long an agent gets to hear from the voters, and to compare Docker's networks with its slices. */
+/** How long an agent gets to hear from the voters, and to compare Docker's networks with this host's address ranges. */
 const SETTLE_MS = 2_000;
 const POLL_MS = 100;
 

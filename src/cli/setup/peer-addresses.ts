@@ -82,8 +82,8 @@ export function requireDistinct(peers: readonly { readonly name: string | null; 
 }
 
 /**
- * Chooses between the interface that has the address of this host's name, and those that lead to the other hosts. The name
- * counts unless all routes avoid its interface, as when the other names lead into a VPN. `lo` and dummy devices have no routes.
+ * Chooses the interface that has the address of this host's name, unless no route to another host uses it, as when the
+ * other names lead into a VPN, or the interface is `lo` or a dummy. Then chooses the interface of the first route.
  */
 export function interfaceForName(
   ofName: InterfaceSelection,

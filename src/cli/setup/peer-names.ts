@@ -50,7 +50,8 @@ export async function resolvePeers(
   const planned = (joins: Ip | null, listed: readonly Ip[] = []): Promise<InterfaceSelectionResult> =>
     plannedInterface(context, kernel, options, { joins, peers: listed, families });
 
-  // This host takes the interface that leads to the others, as in `join`. A name with a single address may choose among those.
+  // Use the interface that leads to the other hosts, as `join` does. If this host's name has one local address, prefer
+  // that address's interface among them.
   const ownAddress = async (peer: Peer): Promise<Address['ip']> => {
     const ips = addressesIn(peer, family).filter((ip) => host.ips.includes(ip));
     if (ips.length !== 1)

@@ -126,7 +126,7 @@ function staysUndeclared(storage: Storage, service: Service, mount: ContainerMou
   // Compose hands the old container's volume on to an anonymous volume in the same place.
   if (mount.type === 'volume' && anonymousTargets(storage, service).includes(mount.target)) return true;
   if (declaredTargets(service).includes(mount.target)) return false;
-  // Those change with the container that they come from, which is listed itself.
+  // Mounts from `volumes_from` change only with their source container, whose changes are reported separately.
   if (service.volumes_from.length > 0) return true;
   if (service.use_api_socket === true && RUNTIME_SOCKET.test(mount.target)) return true;
   // An image that is not here yet is taken to declare the volumes of its predecessor.
@@ -149,8 +149,8 @@ function portChanges(service: Service, container: ComposeContainer): readonly st
 }
 
 /**
- * Warns of the ports that a service would publish beyond those in the record, which stands in for the container after
- * `down`.
+ * Warns of ports that a service would newly publish, compared with what the last `spread` recorded. For a service
+ * without a container to compare with, as after `compose down`.
  */
 function openedSinceRecord(facts: Facts, service: PlacedService): readonly string[] {
   const before = formerService(facts, service)?.ports;

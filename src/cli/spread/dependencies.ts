@@ -37,7 +37,10 @@ const GOALS: Readonly<Record<Condition, string>> = {
   service_healthy: 'be healthy',
   service_completed_successfully: 'complete',
 };
-/** The exit codes after SIGINT, SIGKILL, SIGTERM and a power cut. `spread` on that host starts the container. */
+/**
+ * The exit codes of a container that was stopped (cleanly, by SIGINT, SIGKILL or SIGTERM, or by a power cut) and has
+ * not failed. `spread` on its host will start it again.
+ */
 const STOP_CODES: readonly number[] = [0, 130, 137, 143, 255];
 
 const waiting = (reason: string): Obstacle => ({ reason, hasFailed: false });
@@ -88,7 +91,7 @@ function remoteObstacle(
   );
   const isResponding = remote.hosts.some(({ name, state }) => name === host && state === 'ok');
   if (!isResponding || containers.some(({ stale }) => stale)) return waiting('host or Docker not responding');
-  // A container from before the first `spread` runs, but cannot be reached from here.
+  // A container from before the first `spread` is running, but is not yet on the networks that span hosts.
   const spanning = clusterNetworks(placement, cluster);
   const missing = keysOf(service.networks)
     .flatMap((key) => spanning.get(key) ?? [])
