@@ -13,13 +13,15 @@ const BLOCKED_VOTER_PROBLEMS: readonly string[] = ['voter-accepts-nobody', 'prom
 
 export function viewReader(ask: Ask): () => Promise<NetworkView> {
   let areVotersSound = false;
-  // Each host would query every voter for its status. Only this host does so, for as long as it finds no problem.
+  // To report on voting, every host would query every voter. So the other hosts skip that while this host finds no
+  // problem.
   const askHost = withoutWaitingForSilent((id) =>
     ask('hostStatus', { id, ...(areVotersSound && { withoutVoting: true }) }),
   );
   let otherHosts: readonly string[] = [];
   return async () => {
-    // During an outage each status waits for an examination, so the hosts of the last read are asked meanwhile.
+    // During an outage each status request waits for the agent's diagnosis, so the hosts known from the last read are
+    // queried in parallel with this one.
     const [{ status, members, ...lists }, others] = await Promise.all([
       readOverview(ask),
       mapLimited(otherHosts, ASKED_AT_ONCE, async (id) => [id, await askHost(id)] as const),

@@ -130,8 +130,8 @@ export function sendersNamed(index: ContainerIndex, name: string): readonly Cont
 }
 
 /**
- * Narrows the senders to one Compose project. A container's own name comes before a Compose service, because the
- * container has no other. Throws TsflannelError if several projects remain.
+ * Narrows the senders to one Compose project. A match of a container's name wins over a match of a Compose service,
+ * because that container could not be named in any other way. Throws TsflannelError if several projects remain.
  */
 function ofOneProject(name: string, senders: readonly Container[]): readonly Container[] {
   const typed = normaliseName(name);

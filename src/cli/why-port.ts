@@ -1,4 +1,4 @@
-/** `why HOST:PORT` for a port that the host forwards, in that protocol or the other. */
+/** `why HOST:PORT` for a port that the host forwards, or that it forwards only for the other of TCP and UDP. */
 import type { PortExamination } from '../api/ports.ts';
 import type { Conclusion } from '../api/why.ts';
 import { type PortRange, parseMapping } from '../config/ports.ts';

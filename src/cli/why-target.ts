@@ -183,8 +183,8 @@ async function examine(context: Context, question: Question, node?: string): Pro
 }
 
 /**
- * The sender's address, by which its host finds the container. Any will do, but agents up to 0.4.0 need the one that
- * faces the target.
+ * The sender's address, by which its host finds the container. Any of its addresses will do, but agents up to 0.4.0 need
+ * the address on the network that it shares with the target.
  */
 function senderAddress({ source, client, meant }: Question): Ip | null {
   const own = client === undefined ? [] : [...addressesFor(client, meant), ...allAddressesOf(client)];
@@ -250,8 +250,8 @@ function isHostProgram(client: Container): boolean {
 }
 
 /**
- * Adds to a report that the sender has no address: it may have exited because of that very fault. Throws TsflannelError
- * if the report has no cause.
+ * Adds to a report that the sender has no address, as it may have exited because of the reported fault. Throws
+ * TsflannelError if the report has no cause.
  */
 function withoutSender(index: ContainerIndex, client: Container, report: WhyReport): WhyReport {
   const ofSender = withoutClusterAddress(index, client);

@@ -68,13 +68,12 @@ export type BondRecord = Parsed<typeof bondRecord>;
 const slotRecord = openObject({ slot: integer(1), replicaId, name: string });
 export type SlotRecord = Parsed<typeof slotRecord>;
 
-/** The drain and role that a host of an earlier epoch gets back when it joins (former-members.ts). */
+/** The settings that a host gets back when it joins again after a recovery (former-members.ts). */
 const formerMember = openObject({ nodeId, name: string, drained: boolean, learner: boolean });
 export type FormerMember = Parsed<typeof formerMember>;
 
 /**
- * A host to ask for its status, for a recovery plan. `isTrusted` is true if this host acts on what that host
- * says about it.
+ * A host whose status is needed to plan a recovery. `isTrusted` says whether this host may act on that host's statements.
  */
 const contact = openObject({
   id: nodeId,
@@ -117,8 +116,8 @@ const STATES = {
     /** The DNS names that `join` was given. */
     contacts: optional(list(openObject({ host: dnsName, port }), KNOWN_MEMBERS_MAX)),
     /**
-     * The feature levels that the members support. Malformed records count as missing. Older versions drop this field
-     * when they start, so records do not outlive a time in which nobody updated them.
+     * The feature levels that the members support. Malformed records count as missing. Older versions, which would not
+     * keep the records up to date, drop this field when they start.
      */
     levels: (value: unknown): readonly LevelRecord[] | undefined =>
       unlessMalformed(() => levelRecords(value)),

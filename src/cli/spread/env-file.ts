@@ -1,4 +1,7 @@
-/** Finds a project's Compose files, and lists the override last in `COMPOSE_FILE` in its `.env`, or takes it out. Pure. */
+/**
+ * Finds a project's Compose files, and adds the override that `spread` generates to `COMPOSE_FILE` in `.env`, or removes
+ * it. Pure.
+ */
 import { basename, dirname, normalize } from 'node:path';
 import { PLACEMENTS_FOLDER } from '../../services/data/placement-record.ts';
 import type { Environment } from '../options.ts';
@@ -15,7 +18,9 @@ const USER_OVERRIDES = [
   'docker-compose.override.yaml',
 ];
 const MARK = '# Added by "tsflannel spread".';
-/** Replaces the mark once the user's override is in the list. If the list then lacks it, the user has taken it out. */
+/**
+ * Replaces MARK once the user's own override file is listed. If the list later lacks that file, the user has removed it.
+ */
 const MARK_WITH_OVERRIDE = `${MARK} A file that you take out stays out.`;
 
 export interface FileList {
@@ -190,8 +195,8 @@ function isGenerated(listed: readonly string[], comments: string): boolean {
 }
 
 /**
- * Chooses the Compose files to load. A list that `spread` wrote follows the directory, so that it gains an override that
- * the user adds later.
+ * Chooses the Compose files to load. A list that `spread` wrote is rebuilt from the directory's files, so that it gains
+ * an override file that the user adds later.
  */
 function chooseFiles(
   listed: readonly string[],

@@ -4,7 +4,7 @@
 const BLANKS = String.raw`[^\S\n]*`;
 const COMMENT = String.raw`#[^\n]*`;
 const NAME = String.raw`(?<name>[\w.-]+)`;
-/** Matches a quoted value. It may span lines, which then only look like assignments. */
+/** Matches a quoted value. It may span lines, and those lines must not be taken for assignments. */
 const QUOTED = String.raw`(?<quote>["'])(?<quoted>(?:\\.|[^\\])*?)\k<quote>`;
 const UNQUOTED = String.raw`(?<line>[^\n]*)`;
 /** Matches a comment or an assignment. `export` passes as a name without a value. */

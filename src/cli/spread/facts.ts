@@ -5,7 +5,10 @@ import type { ComposeContainer } from './docker.ts';
 import type { OverrideInput } from './override.ts';
 
 export interface Facts extends OverrideInput, FileUse {
-  /** The names of the containers that a blocked start has created here for other hosts' services. They have never run. */
+  /**
+   * The containers of other hosts' services that plain Compose has created here, and that a reserved network name kept
+   * from ever starting (see reservations.ts).
+   */
   readonly leftovers: readonly string[];
   /** The project's other containers on this host. */
   readonly containers: readonly ComposeContainer[];
@@ -17,12 +20,18 @@ export interface Facts extends OverrideInput, FileUse {
   readonly hasLeftProject: boolean;
   /** False if `.env` does not list the override, so that plain Compose starts every service here. */
   readonly isOverrideListed: boolean;
-  /** The other hosts that take a service for their own which is placed on this host, and does not run here. */
+  /**
+   * The other hosts whose own stored placement assigns them a service that is now placed here, and does not run here yet.
+   */
   readonly claims: Answer<'placements'>;
   readonly unreachableHosts: readonly string[];
-  /** The move that brings data here before anything starts: the host that it comes from, and the sources that it fills. */
+  /**
+   * The pending `--data-from` move: the host that the data comes from, and the volumes and paths that it will fill here.
+   */
   readonly incoming?: { readonly host: string; readonly sources: readonly string[] };
-  /** Another project with data whose placement `.env` lists, as after a rename of the directory. */
+  /**
+   * The other project whose override `.env` lists, as after a rename of the directory; null unless that project has data.
+   */
   readonly formerProject: string | null;
 }
 

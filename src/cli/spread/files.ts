@@ -169,7 +169,7 @@ async function writeLink(
   await symlink(linked.path, path).catch(() => writeUserFile({ ...linked, path }, text));
 }
 
-/** Makes Compose fail in the project's directory: `.env` lists the override, which no longer exists. The record stays. */
+/** Makes Compose fail in the project's directory, by deleting the override that `.env` lists. placement.json stays. */
 export async function disableCompose(files: ProjectFiles, project: string): Promise<void> {
   const path = overridePath(files, project);
   if (files.listedOverride !== path) await writeUserFile(files.env, files.envText(path));

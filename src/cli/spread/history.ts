@@ -1,4 +1,4 @@
-/** Builds the record that one `spread` leaves for the next, and finds a service in it. Pure. */
+/** Builds placement.json, in which one `spread` stores its decisions for the next, and looks up services in it. Pure. */
 
 import {
   isPlacedHere,
@@ -27,7 +27,7 @@ export function recordOf(facts: Facts, writtenAtMs: number): PlacementRecord {
     ports: [...plannedPorts(service)],
   }));
   const continued = placement.services.map((service) => formerService(facts, service));
-  // A reverted file brings a service back, perhaps on another host.
+  // Removed services with data are remembered, because reverting the Compose file may bring one back on another host.
   const departed =
     earlier?.services.filter((each) => each.data.length > 0 && !continued.includes(each)) ?? [];
   const services = [
@@ -56,7 +56,7 @@ export function recordOf(facts: Facts, writtenAtMs: number): PlacementRecord {
   };
 }
 
-/** The record that 0.7.0 would have left, as far as its override tells; null without an override of this host. */
+/** Reconstructs the record for version 0.7.0, which wrote only an override; null without an override of this host. */
 export function recordOfOverride(
   layout: Layout,
   { text, writtenAtMs }: StoredOverride,
@@ -70,13 +70,13 @@ export function recordOfOverride(
   const services = placement.services.flatMap((service) => {
     if (override.services.includes(service.key))
       return recordedService(layout, service, remote.get(service.key) ?? [host]);
-    // It may be a remote service under a new name.
+    // A service that the override lacks, and whose data is empty here, may be a remote service that was renamed.
     const isEmpty = dataMounts(layout, service).some(
       ({ source }) => storage.sources.get(source)?.content === 'empty',
     );
     return formerHosts !== undefined && isEmpty ? recordedService(layout, service, formerHosts) : [];
   });
-  // What has changed since was copied here for a move.
+  // Data that has changed since the override was written is no outdated copy: the user has copied it here for a move.
   const copies = copiesOf(layout, services).filter(
     ({ source }) => (storage.sources.get(source)?.changedAtMs ?? 0) <= writtenAtMs,
   );

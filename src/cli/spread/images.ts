@@ -1,4 +1,4 @@
-/** The volumes that this host's images declare. One query takes a process, so Docker is asked about each image once. */
+/** Caches the volumes that this host's images declare, because each query starts a `docker` process. */
 import type { Docker } from './docker.ts';
 
 export class Images {

@@ -1,4 +1,7 @@
-/** Says which services would part from their current data: by leaving this host, arriving on it, or changing a source. Pure. */
+/**
+ * Warns where a service would lose its current data: by leaving this host, arriving on it, or mounting another volume.
+ * Pure.
+ */
 
 import { isAbsolute } from 'node:path';
 import { shortList } from '../../lib/errors.ts';
@@ -24,7 +27,7 @@ export function moveRisks(facts: Facts): readonly string[] {
   });
 }
 
-/** Says what `spread` takes on trust when it starts a service with data. */
+/** Says what `spread` assumes, but cannot verify, when it starts a service on existing data. */
 export function moveNotices(facts: Facts): readonly string[] {
   const { placement, storage, unreachableHosts } = facts;
   const unasked = unreachableHosts.filter((host) => placement.hosts.includes(host));
@@ -44,7 +47,7 @@ export function moveNotices(facts: Facts): readonly string[] {
   });
 }
 
-/** The hosts from which a local service comes, by this host's record or by theirs. */
+/** The hosts on which a local service was placed before, according to this host's stored placement or else to theirs. */
 export function formerHosts(facts: Facts, service: PlacedService): readonly string[] {
   const recorded = placedElsewhere(facts, service);
   if (recorded.length > 0) return recorded;
@@ -97,8 +100,8 @@ function mayBeOutdated(facts: Facts, service: PlacedService, source: string): bo
 }
 
 /**
- * Warns if a service without a container would start without its former data. After `down` there is no container to
- * compare with, so the record stands in.
+ * Warns if a service without a container would start without its former data. After `docker compose down` there is no
+ * container to compare with, so the stored placement is used.
  */
 function sourceRisks(facts: Facts, service: PlacedService): readonly string[] {
   const { storage } = facts;
@@ -111,8 +114,8 @@ function sourceRisks(facts: Facts, service: PlacedService): readonly string[] {
 }
 
 /**
- * Warns that a renamed service would start without its former anonymous volumes. Once the orphan is removed, only the
- * record knows of them.
+ * Warns that a renamed service would start without its former anonymous volumes. Once the container of the old name is
+ * removed, only the stored placement knows of those volumes.
  */
 function renameRisks(facts: Facts, service: PlacedService): readonly string[] {
   const former = formerService(facts, service);

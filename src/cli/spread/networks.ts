@@ -1,4 +1,7 @@
-/** Decides which networks of a project become named networks, and checks that this opens and cuts nothing. Pure. */
+/**
+ * Decides which networks of a project become named networks, which span hosts, and checks that the change neither permits
+ * new connections nor cuts existing ones. Pure.
+ */
 import type { Container } from '../../api/applications.ts';
 import type { NetworkEntry } from '../../api/networks.ts';
 import { networkNameError } from '../../cluster/state/networks/named-network.ts';
@@ -25,7 +28,10 @@ export interface Replacement {
   readonly existing: NetworkEntry | undefined;
 }
 
-/** The options that a named network can do without. Any other option may keep something closed. */
+/**
+ * The driver options that may be dropped for a named network. Any other option may restrict traffic, so it must not be
+ * lost.
+ */
 const DISPENSABLE_OPTION: RegExp =
   /^com\.docker\.network\.(driver\.mtu=|enable_ipv6=|bridge\.enable_(icc|ip_masquerade)=true$)/;
 
@@ -169,9 +175,9 @@ function containerList(containers: readonly Container[]): string {
 }
 
 /**
- * Refuses a replacement that lacks the project's limit on outbound traffic. `--egress-projects` covers only a project's
- * own networks. The user sets the limit of the named network, because a silent copy would miss later changes, such as
- * the end of an audit.
+ * Refuses a named network that would lack the project's limit on outbound traffic: `--egress-projects` covers only a
+ * project's own Docker networks. The limit is not copied automatically, because the copy would miss later changes, such
+ * as the switch from auditing to enforcing.
  */
 function confinementConflict(
   { name: project }: Placement,

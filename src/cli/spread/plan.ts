@@ -147,8 +147,8 @@ function cutOffNotices(
 }
 
 /**
- * Warns of services that may use the host's ports of a service on another host. Without `depends_on`, only those ports
- * show such a need.
+ * Warns of services that may connect through their host to a published port of a service that is now on another host.
+ * Without `depends_on`, the published ports are the only hint of such a dependency.
  */
 function hostPortNotices({ placement }: Facts): readonly string[] {
   const services = enabledServices(placement);

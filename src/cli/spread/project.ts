@@ -89,7 +89,9 @@ const service = section({
   use_api_socket: optional(boolean),
 });
 
-/** Parses a service, and adds `words`, the words in all its settings apart from its networks. They include secrets. */
+/**
+ * Parses a service, and adds `words`: the words in all its settings apart from its networks. `words` may contain secrets.
+ */
 function serviceWithWords(value: unknown): Parsed<typeof service> & { readonly words: ReadonlySet<string> } {
   const settings = JSON.stringify(fieldsOf(value).filter(([key]) => key !== 'networks'));
   return { ...service(value), words: new Set(settings.split(/\\.|[^\w.-]/)) };

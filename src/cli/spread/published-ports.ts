@@ -5,7 +5,7 @@ export function plannedPorts({ ports, network_mode }: Service): ReadonlySet<stri
   return portTexts(ports, network_mode === 'host');
 }
 
-/** As `docker ps` prints them. The host's port 0 is a port that Docker chooses. */
+/** Formats ports as `docker ps` prints them. Host port 0 stands for a port that Docker chooses. */
 export function portTexts(ports: readonly Port[], usesHostNetwork: boolean): ReadonlySet<string> {
   if (usesHostNetwork) return new Set(["all its ports in the host's network"]);
   const texts = ports.map(({ host_ip: ip, published, target, protocol }) => {

@@ -1,6 +1,7 @@
 /**
- * Decides which network names `spread` reserves on this host. Without the placement, Compose starts every service on the
- * project's original networks. No container starts on a reserved network, so such a start runs no second database. Pure.
+ * Decides which Docker network names `spread` reserves on this host. If Compose is run without the override, it starts
+ * every service here, on the project's original networks. A reserved name is held by a dummy network on which no
+ * container can start, so that mistake cannot run a second copy of a database. Pure.
  */
 import { shortList } from '../../lib/errors.ts';
 import { type ClusterView, clusterNetworks, replacementsOf, usersOf } from './networks.ts';
@@ -67,8 +68,8 @@ function obstacleOf({ placement, cluster }: ReservationInput, network: Network):
 }
 
 /**
- * Whether a network's name contains that of the project. Any other name may be shared: projects do that with the same
- * `name:`, and one that is down leaves no trace of it.
+ * Whether a network's name contains the project's name. Any other network may be shared with another project through the
+ * same `name:`, which cannot be detected while that project is down.
  */
 function isNamedAfter(project: Placement, network: Network): boolean {
   const delimited = (name: string): string => `-${name.toLowerCase().replaceAll(/[_.]/g, '-')}-`;

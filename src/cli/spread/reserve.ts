@@ -56,7 +56,8 @@ async function reserve(
       if (obstacle !== null) return obstacle;
       await docker.removeNetwork(name);
     }
-    // Up to version 5.3, Compose quotes an unexpected value of its own label in its error.
+    // The advice goes into Compose's network label, because Compose up to 5.3 prints an unexpected value of that label in
+    // its error.
     const labels = [`${RESERVATION_LABEL}=${project}`, `${COMPOSE_NETWORK}=Reserved by tsflannel: ${advice}`];
     await docker.createConfigNetwork(name, labels);
     return null;

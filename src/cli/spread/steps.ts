@@ -54,7 +54,8 @@ export async function provideNetworks(
   if (missing.length === 0 && (await unready()).length === 0) return false;
 
   const commands = missing.map(creationCommand).join(' && ');
-  // Before a move, `spread` refuses on every other host.
+  // While data has yet to move here, `spread` fails on every other host, so the advice is to create the networks
+  // directly.
   const onVoter =
     plan.incoming === undefined
       ? `Run the same "tsflannel spread" on a voter. If none of its hosts is a voter, run "${commands}" on a voter.`
@@ -83,7 +84,7 @@ export async function reserveAndStart(run: Spread, plan: Plan): Promise<void> {
     await docker.removeContainer(name);
     remark(`Removed ${name}, which Compose created without ${OVERRIDE_FILE} and which has never run.`);
   }
-  // The start may fail or be interrupted, so the names that are free are reserved first.
+  // Reserves the unused network names before the start, which may fail or be interrupted.
   let warnings = await updateReservations(docker, plan);
   try {
     await startServices({ ...run, ask: context.ask.bind(context), remark }, plan);

@@ -150,7 +150,10 @@ export function hasData({ sources }: Storage, source: string): boolean {
   return sources.get(source)?.content === 'data';
 }
 
-/** Resolves links: a shell passes the path that the user typed on to Compose, and `sudo` the real path. */
+/**
+ * The real path of a source. Compose reports a path with its symbolic links when run from a shell, but resolved under
+ * `sudo`.
+ */
 export function realSource({ sources }: Storage, source: string): string {
   return sources.get(source)?.realPath ?? source;
 }

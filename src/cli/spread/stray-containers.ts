@@ -18,8 +18,8 @@ interface Copy extends Pick<Container, 'name' | 'state' | 'stale'> {
 }
 
 /**
- * Whether a reservation has blocked a container of another host's service. A blocked container of a local service is
- * no leftover, because it has inherited the anonymous volumes of its predecessor.
+ * Whether a container belongs to another host's service, and was kept from starting by a reserved network name. Such a
+ * container of a local service does not count, because it has inherited its predecessor's anonymous volumes.
  */
 export function isLeftover(
   { service, hasRun, networks }: ComposeContainer,
@@ -68,8 +68,8 @@ export function strayContainers(facts: Facts, service: PlacedService): readonly 
 }
 
 /**
- * Refuses containers on the wrong host. Every host checks every service: a learner cannot see the containers on a
- * project's own networks, so it relies on the voters not to create the named networks.
+ * Refuses containers on the wrong host. Every host checks every service, not only its own: a learner cannot see other
+ * hosts' containers on plain Docker networks, so a voter must find the conflict before it creates the named networks.
  */
 export function strayConflicts(facts: Facts): readonly Conflict[] {
   return facts.placement.services.flatMap((service) => serviceConflicts(facts, service));
@@ -145,7 +145,10 @@ function secondCopyConflict(
   };
 }
 
-/** The hosts that may have the current data, those of the line first. Any host's record may be outdated. */
+/**
+ * The hosts that may have the current data, starting with those that the command line gives the service. Any host's
+ * stored placement may be outdated.
+ */
 function candidateHosts(
   service: PlacedService,
   copies: readonly Copy[],

@@ -22,7 +22,7 @@ import { allMounts, dataText, type Storage } from './storage.ts';
 import { isLeftover, strayContainers } from './stray-containers.ts';
 import { readFileUse } from './used-files.ts';
 
-/** One run of the command. */
+/** The arguments and dependencies of one `spread` command. */
 export interface Spread extends Pick<Facts, 'words' | 'withoutAddress'> {
   readonly context: Context;
   readonly docker: Docker;
@@ -35,7 +35,7 @@ export interface Spread extends Pick<Facts, 'words' | 'withoutAddress'> {
   readonly waitMs: number;
 }
 
-/** What a project sees of the cluster when it has nothing to do with it. */
+/** An empty view of the cluster, for planning without an agent or for plain Compose. */
 export const NO_CLUSTER: Facts['cluster'] = { networks: [], containers: [], isLearner: false };
 
 /** The variables with which Compose loads only the user's files. */
@@ -127,7 +127,7 @@ async function readRemoteImageData(
     if (service.isLocal || dataText({ placement, storage }, service) !== undefined) continue;
     const volumes = await images.volumes(imageOf(placement, service));
     if (volumes === null) {
-      // No container uses the image here, so a prune removes it.
+      // No container uses the image here, so a prune may have removed it. The last `spread` may have seen its volumes.
       if (record?.remoteImageData?.includes(service.key)) keys.push(service.key);
       continue;
     }
@@ -159,7 +159,10 @@ async function readFormerProject(files: ProjectFiles, name: string): Promise<str
   return record?.services.some(({ data }) => data.length > 0) ? project : null;
 }
 
-/** The other hosts' claims to the local services that have no running container among `containers`. */
+/**
+ * Asks which other hosts' stored placements assign them one of the local services. Skips services that run in
+ * `containers`.
+ */
 export async function readClaims(
   { context, lacksAgent }: Spread,
   placement: Placement,

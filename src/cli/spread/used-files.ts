@@ -20,7 +20,8 @@ export async function readFileUse(
 ): Promise<FileUse> {
   const ownFiles = await existingPaths(files.files.map((file) => resolve(files.directory, file)));
   const containers = all.filter((container) => container.project === project);
-  // Compose relabels only the containers that it recreates, so the last `spread` speaks for all that are older.
+  // Compose updates the file labels only of containers that it recreates. For containers older than the last `spread`,
+  // the files that it stored are used instead.
   const recent = containers.filter(({ createdAtMs }) => createdAtMs > (record?.writtenAtMs ?? 0));
   const recorded = record?.files ?? [];
   const used = await existingPaths([
@@ -46,8 +47,8 @@ export async function readFileUse(
 }
 
 /**
- * The files that `spread` has found and the latest start did not use: that of the newest container, or else the last
- * `spread`. Only names are compared, as the directory may move.
+ * The files that `spread` has found in the directory, but that the newest container, or else the last `spread`, did not
+ * use. Only names are compared, because the directory may have moved.
  */
 async function unusedFiles(
   { directory, found, listed }: ProjectFiles,

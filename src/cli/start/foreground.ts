@@ -50,7 +50,10 @@ function limitWaitForReaders({ terminal }: Context): void {
   terminal.stderr.limitWait?.(READER_WAIT_MS_MAX);
 }
 
-/** Sets the pause before the service's next start, if this process is its agent. A failure only leaves the pace as it is. */
+/**
+ * Sets or removes systemd's extra pause before restarting the agent, if this process runs as the service. A failure is
+ * only logged.
+ */
 async function paceRestarts(
   { services, directories, terminal }: Context,
   log: Log,

@@ -20,7 +20,7 @@ const LOG_HEAD_BYTES = 16 << 10;
 
 /**
  * Throws TsflannelError if the path of the run directory is too long for a socket (exit 2), or if a directory given with
- * `--run-dir` has a pid or log file of another program (exit 7). Other programs call themselves agents too.
+ * `--run-dir` has another program's agent.pid or agent.log (exit 7).
  */
 export async function requireUsableRunDirectory(runDir: string): Promise<void> {
   const bytes = Buffer.byteLength(runDir);
@@ -29,7 +29,7 @@ export async function requireUsableRunDirectory(runDir: string): Promise<void> {
       `--run-dir is too long for a socket path: it has ${bytes} bytes, and the limit is ${RUN_DIR_BYTES_MAX}.`,
       `Use a shorter path, such as ${DEFAULT_RUN_DIR}.`,
     );
-  // An agent that was killed leaves its socket behind.
+  // A socket shows that the directory is tsflannel's, even if its agent was killed.
   if (runDir === DEFAULT_RUN_DIR || (await lstat(join(runDir, SOCKET_NAME)).catch(() => null))?.isSocket())
     return;
   const [pidFile, log] = [join(runDir, PID_FILE), logFileIn(runDir)];

@@ -1,6 +1,6 @@
 /**
- * Applies /etc/default/tsflannel to the commands that set a host up for the service. The service obeys that
- * file, so it would otherwise run with another port or address than the one that they print and register.
+ * Applies /etc/default/tsflannel to the commands that set a host up for the service. The service obeys that file, so it
+ * might otherwise run with another port or address than those commands print and register.
  */
 import { hostname } from 'node:os';
 import { resolve } from 'node:path';

@@ -1,4 +1,6 @@
-/** The command to advise for starting a member's agent. Where the service is installed, it also lasts over a reboot. */
+/**
+ * The command to advise for starting a member's agent. If the service is installed, the command also enables it at boot.
+ */
 import type { Context } from '../context.ts';
 import { isService } from '../service/service-manager.ts';
 

@@ -12,7 +12,10 @@ const SEQUENCE = new RegExp(
   'g',
 );
 const INVITATION = /(?:\b[Rr]un|\bwith|:) $/;
-/** What may follow a command on a later line. A condition or a host there would be read too late. */
+/**
+ * Matches the text after a command that may move to the next line. A condition or a host must not, as it would be read
+ * too late.
+ */
 const SEQUEL = /^(?:$|;| [A-Z"]| (?:and|then|or|which|so) )/;
 /** Matches a sentence that gives a command's purpose after it. */
 const PURPOSE_LAST = new RegExp(`\\bRun (${COMMAND}) to ([\\w ]+)\\.(?= |$)`, 'g');
@@ -24,8 +27,8 @@ const INCOMPLETE =
   /"(?:docker|podman) run |"(?:(?:docker|podman) stop|kubectl \w+|ip \w+ (?:add|delete)|tsflannel (?:member \w+mote|config set))"/;
 
 /**
- * Wraps advice beside `indent` columns. After a command that stays in its sentence, all others do too, because
- * a reader takes the first line that stands out for the first step.
+ * Wraps advice beside `indent` columns, and puts its commands on lines of their own. Once one command has to stay in its
+ * sentence, all later ones stay too, because a reader would take a command on its own line for the first step.
  */
 export function adviceText(fix: string, indent = 0): string {
   const advice = fix.replace(PURPOSE_LAST, 'To $2, run $1.');
@@ -54,8 +57,8 @@ function asSentence(text: string): string {
 }
 
 /**
- * The text of an error, in two lines for logs and scripts. Only that for a missing agent is laid out as advice, because
- * it replaces the host's status.
+ * The text of an error, in two lines for logs and scripts. Only the error for a missing agent is laid out as advice,
+ * because `status` prints it in place of the host's status.
  */
 export function errorText({ code, text, fix }: UserError): string {
   return `tsflannel: ${text}\n${code === 'agent-not-running' ? adviceText(fix) : fix}`;

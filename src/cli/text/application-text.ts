@@ -174,7 +174,7 @@ export function causeNotes(connections: readonly Connection[]): readonly string[
   return omitted === 0 ? shown : [...shown, `${count(omitted, 'more cause')}; select with a name.`];
 }
 
-/** One note for all the connections that have gone with a host, in place of their rows. */
+/** One note for each unreachable host, which replaces the rows of the connections that it affects. */
 export function absentHostNotes(connections: readonly Connection[]): readonly string[] {
   const byHost = groupBy(connections, ({ unavailableHost }) => unavailableHost?.name);
   return [...byHost].flatMap(([host, all]) => {

@@ -101,7 +101,7 @@ function runOption(suggestion: Suggestion): readonly string[] {
 }
 
 function changeText({ label, added }: Suggestion): string {
-  // Only a ping or SCTP needs such an entry.
+  // An entry without a port is only suggested for a ping or for SCTP.
   const shown = added.map((entry) => (entry.includes(':') ? entry : `${entry} (opens all ports)`));
   if (splitEntries(label).length <= ALLOW_ENTRIES_MAX) return `new: ${shown.join(', ')}`;
   return `more than the ${ALLOW_ENTRIES_MAX} entries that a label may have; this may be a port scan`;

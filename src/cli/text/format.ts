@@ -30,7 +30,7 @@ export function paintState(state: keyof typeof STATE_COLOURS | 'impossible', pai
   return state === 'impossible' ? state : paint[STATE_COLOURS[state]](pathStateText(state));
 }
 
-/** A host's name for a table. The mark has a line of its own, so that the table stays narrow. */
+/** A host's name for a table. "(gone)" or "(drained)" gets a line of its own, so that the table stays narrow. */
 export function hostName({ name, drained, gone }: ListedHost): string {
   if (gone) return `${name}\n(gone)`;
   return drained ? `${name}\n(drained)` : name;

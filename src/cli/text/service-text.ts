@@ -2,7 +2,7 @@
 import type { ServiceEntry } from '../../api/networks.ts';
 import { table } from './format.ts';
 
-/** The table of services as a list of one; an empty list without services. */
+/** Returns the table of services as the only element of a list; an empty list if there are no services. */
 export function serviceTables(services: readonly ServiceEntry[] = []): readonly string[] {
   const rows = services.map(({ name, network, address, replicas }) => {
     const lines = replicas.map((one) => `${one.name}@${one.node.name}${remarkOn(one)}`);

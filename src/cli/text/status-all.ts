@@ -27,7 +27,8 @@ export const ASKED_AT_ONCE = 16;
 export async function readNetworkStatus(context: Context): Promise<NetworkStatus> {
   const askHost = (id: string): Promise<HostAnswer> => context.ask('hostStatus', { id });
   const { data: members } = await context.ask('members', {});
-  // During an outage each status waits for an examination, so this host's is not read before the others.
+  // During an outage each status request waits for the agent's diagnosis, so this host is queried in parallel with the
+  // others.
   const [{ cluster }, hosts] = await Promise.all([
     context.ask('status', {}),
     mapLimited(members, ASKED_AT_ONCE, async (member) => ({ ...member, ...(await askHost(member.id)) })),

@@ -1,7 +1,7 @@
 /**
- * `uninstall`: runs the steps of `leave`, `down --purge`, `service uninstall` and the installer's removal in order. It finds
- * all obstacles before it changes anything. Each step can be repeated and the program goes last, so a second run completes
- * an interrupted one without a record of the first.
+ * `uninstall`: runs the steps of `leave`, `down --purge`, `service uninstall` and the installer's removal in order. It
+ * finds all obstacles before it changes anything. Each step can be repeated and the program is removed last, so repeating
+ * an interrupted command completes it without any saved progress.
  */
 import { existsSync } from 'node:fs';
 import type { TeardownResult } from '../../agent/control/local-api.ts';
@@ -79,14 +79,15 @@ function requireOrdinaryHost({ directories }: Context, { installation, isRoot }:
 async function confirmedPlan(context: Context, uninstaller: Uninstaller): Promise<Plan> {
   const plan = await makePlan(context, uninstaller);
   if (context.flags.isOn(YES)) {
-    // A second run may be unable to name what stays in Docker, so a script's log gets that too.
+    // With --json the notes on what stays in Docker are printed too: if this command is interrupted after deleting the
+    // data, a second one cannot work them out.
     if (context.output.json) context.output.remark(plan.docker.stays.join('\n'));
     else context.output.remark(`${planText(plan)}\n\n`);
     return plan;
   }
 
   await context.confirm(planText(plan));
-  // The question may have been open for a long time.
+  // Plans again, because the host may have changed while the prompt was waiting.
   const current = await makePlan(context, uninstaller);
   return current.departure === plan.departure ? current : await confirmedPlan(context, uninstaller);
 }
@@ -116,7 +117,7 @@ async function makePlan(context: Context, uninstaller: Uninstaller): Promise<Pla
 /** Removes the networks, the host's rules and data, the service and the program. The agent must have stopped. */
 async function removeAll(context: Context, plan: Plan, uninstaller: Uninstaller): Promise<TeardownResult> {
   const { directories, deps, services } = context;
-  // The networks go first, because the firewall keeps the rules that protect their bridges.
+  // The networks are removed first, because the teardown keeps the firewall rules of any bridge that still exists.
   const networks = await removeNetworks(context, plan.docker);
   const log = await context.log('warn');
   const host = await deps.teardown({ ...directories, purge: true, isUninstalling: true, log });

@@ -63,8 +63,8 @@ async function awaitSettledAgent(context: Context): Promise<void> {
 }
 
 /**
- * Whether the stopped agent's database has no other member. Without that agent, none can have joined since. The leases
- * do not tell: an absent one belongs to a removed host, or to a member that is switched off.
+ * Whether the stopped agent's database lists no other member. If so, no host can have joined since, as that needs this
+ * agent. The cached leases cannot answer this: a member that is switched off may lack a lease, like a removed host.
  */
 async function wasAlone({ deps, directories }: Context): Promise<boolean> {
   const file = await loadClusterFile(directories.dataDir);

@@ -43,7 +43,8 @@ export async function removeDirectories(root: string, runDir: string): Promise<r
   const isDefault = runDir === DEFAULT_RUN_DIR;
   const path = isDefault ? join(root, runDir) : runDir;
   const names = await entriesOf(path);
-  // `down` has left these if they describe rules that stay until the next boot.
+  // These files describe rules that stay until the next boot. `down` has kept them on purpose, so they stay here
+  // too.
   const records = names.includes(FOUND_FILE) ? [FOUND_FILE, OBSERVED_FILE] : [];
   const spent = names.filter((name) => !records.includes(name));
   if (!isDefault && spent.length > 0)

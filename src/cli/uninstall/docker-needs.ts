@@ -10,7 +10,7 @@ export interface Loss {
   readonly files: readonly string[];
   /** The directories that will be missing, with all that is in them. */
   readonly directories: readonly string[];
-  /** The variables of the unit that other files go on setting. */
+  /** The unit's environment variables that are still set afterwards, by files that stay. */
   readonly keptVariables: readonly string[];
 }
 
@@ -77,7 +77,7 @@ function needOf(text: string, texts: readonly string[], loss: Loss): string | un
   )
     return SERVICE;
 
-  // A command that names a directory itself may well create it.
+  // A directory counts only in a setting, not in a command, because the command may be the one that creates it.
   const inCommands = words.map((word) => plainPath(word.replace(/^(?:[\w-]+=|<)/, '')));
   const path =
     paths.find((one) => loss.directories.includes(one)) ??

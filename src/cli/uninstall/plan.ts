@@ -50,7 +50,7 @@ export function planText({ departure, dataDir, docker, installation }: Plan): st
     'Uninstalling tsflannel will:',
     ...steps.map((step) => `  - ${step}`),
     `Containers and volumes stay, and ${docker.runtime.name} is not restarted.`,
-    // Once the data is deleted, a repeated run cannot tell these from the host's own settings.
+    // Printed in advance: once the data is deleted, a repeated command cannot tell these networks from the user's own.
     ...docker.stays,
   ].join('\n');
 }

@@ -39,7 +39,7 @@ const RETURN_MS = 60 * MINUTE_MS;
 export interface Moment {
   readonly state: ClusterState;
   /**
-   * The present value of the clock that runs only under a leader. It is ahead of the state's `leaderTime`.
+   * The present `leaderTime`, a clock that runs only while the cluster has a leader. The state has its last logged value.
    */
   readonly leaderTime: number;
   readonly clusterTime: ClusterTime;
@@ -77,8 +77,8 @@ export function confirms(roll: Roll, moment: Moment, host: Member, reason: Remov
 }
 
 /**
- * Whether the removal also needs an unanswered probe, which alone tells a dead host from a stopped agent. A host
- * without a lease needs none, because it has no containers to lose.
+ * Whether the removal also needs an unanswered ping of the host's subnet. Only that tells a dead host from a stopped
+ * agent, because the kernel replies to it. A host without a lease needs none, because it has no containers to lose.
  */
 function needsProbe({ state }: Moment, { nodeId }: Member, reason: RemovalReason): boolean {
   return (reason === 'name' || reason === 'room') && ownLease(state, nodeId) !== undefined;
@@ -93,7 +93,7 @@ export interface Finding {
   readonly dropsProbes: boolean;
 }
 
-/** The records that change because of a roll call. `findingOf` gives undefined for a host that was not called. */
+/** The ephemeral hosts' records that a roll call changes. `findingOf` gives undefined for a host that was not checked. */
 export function changedRecords(
   moment: Moment,
   findingOf: (host: Member) => Finding | undefined,
@@ -113,8 +113,8 @@ export function changedRecords(
 }
 
 /**
- * A host's record without the mark of a mass loss. Its time gone is capped so that it has RETURN_MS left; otherwise the
- * first hosts to return would cause the removal of those that are still booting.
+ * A host's record with `inMassLoss` cleared. `goneSince` is moved forward so that the host has RETURN_MS left before its
+ * removal; otherwise the first hosts to return would cause the removal of those that are still booting.
  */
 function outOfMassLoss({ leaderTime }: Moment, { inMassLoss, ...record }: EphemeralRecord): EphemeralRecord {
   if (!inMassLoss || record.goneSince === undefined) return record;

@@ -1,4 +1,4 @@
-/** Names the voters that keep gone hosts from being removed, because a roll call cannot reach them. */
+/** Names the unreachable voters that block the removal of vanished ephemeral hosts, which every voter must confirm. */
 import type { RaftStatus, ReplicaId } from '../../../raft/index.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';

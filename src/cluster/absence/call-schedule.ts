@@ -9,7 +9,7 @@ import { type Evidence, isReached } from './evidence.ts';
 const CONNECTED_MS = 300_000;
 const DISCONNECTED_MS = 5_000;
 const GONE_MS = 30_000;
-/** How long a connected host must ignore probes to count as dropping them. The session of a dead host ends sooner. */
+/** How long a connected host must ignore probes to count as dropping them. A dead host's session would end before that. */
 const DROPPING_MS = 60_000;
 
 interface LastCall {

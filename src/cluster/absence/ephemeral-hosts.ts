@@ -119,9 +119,9 @@ export class EphemeralHosts {
   }
 
   /**
-   * Puts a new host's `join` or `acquire` command into the log through `appendClaim`. If the cluster has no room for
-   * that host, first removes the hosts that have been gone longest. Also chooses the host's slot, so that those of
-   * removed hosts are reused last.
+   * Puts a new host's `join` or `acquire` command into the log through `appendClaim`. If the cluster has no room for that
+   * host, first removes the hosts that have been gone longest. Also chooses the host's slot, which selects its part of
+   * each named network (slot-choice.ts).
    */
   async withRoom<T>(claim: Claim, appendClaim: (claim: Claim) => Promise<T>): Promise<T> {
     const append = (): Promise<T> => appendClaim(this.#withSlot(claim));
@@ -225,7 +225,10 @@ export class EphemeralHosts {
     return isRemoved;
   }
 
-  /** Puts `leaderTime` into the log, often enough that the next leader loses at most half of any host's age or of this term. */
+  /**
+   * Writes `leaderTime` to the log. The next leader continues from the last write, so the pause between writes is about
+   * half the shortest absence of a host, or half this term if that is shorter.
+   */
   async #saveTime(): Promise<void> {
     const moment = this.#now();
     if (moment === null) return;

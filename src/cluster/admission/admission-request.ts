@@ -149,7 +149,7 @@ export async function joinCluster(parameters: JoinParameters, signal: AbortSigna
   };
   const { answer, leader } = await callLeader(call, signal);
   if (locationSeenBy(leader, port).localAddress === undefined) return answer;
-  // The leader cannot call a host behind NAT, which must therefore begin with the address that has just worked.
+  // The leader cannot dial a host behind NAT, so this host stores the leader's address that has just worked.
   const { nodeId, endpoint } = leader;
   return {
     ...answer,
@@ -182,8 +182,8 @@ export async function rejoinCluster(
   signal: AbortSignal,
 ): Promise<JoinAnswer> {
   const retired = membership.replicaId;
-  // The request id is the same after a restart, so that the leader can repeat an answer that was lost.
-  // But a host may go back to one VM snapshot twice, and must not get the same replica id again.
+  // An automatic rejoin has the same request id after a restart, so that the leader can repeat a lost response. A manual
+  // one gets a new id: a host may be reverted to one VM snapshot twice, and must not get the same replica id again.
   const requestId = isManual ? randomUUID() : `rejoin-${retired}`;
   const call: Call<'joined'> = {
     ...requester,
@@ -347,7 +347,8 @@ async function mayTryAgain<K extends RpcAnswer['kind']>(
   cas: readonly X509Certificate[],
   signal: AbortSignal,
 ): Promise<boolean> {
-  // An address that the user has not given is a guess, and may lead to a foreign machine.
+  // An endpoint that is not among the contacts is only a guess at the leader's address, and may lead to a foreign
+  // machine.
   const isGuess = !contacts.includes(endpoint);
   const reasons = await Promise.all([
     findVoucher?.(cas, signal),

@@ -104,7 +104,10 @@ function mayReplace(state: ClusterState, request: RequestOf<'join'>, now: Cluste
   return !isRepeated(state, request) && checkToken(state.tokens.get(request.tokenId), now).ok;
 }
 
-/** Whether a joining host is to vote; null leaves that to the cluster. A bound member that joins again stays bound, unless it may and does use `--voter`. */
+/**
+ * Whether a joining host is to vote; null leaves that to the cluster. A member that was barred from voting stays barred
+ * when it joins again, unless it gives `--voter` and its token allows that.
+ */
 function requestedVote(state: ClusterState, { tokenId, publicKey, role }: RequestOf<'join'>): boolean | null {
   const token = state.tokens.get(tokenId);
   if (token !== undefined && isBinding(token)) return false;
@@ -139,7 +142,8 @@ async function admit(replica: AdmittingReplica, proposal: Proposal): Promise<Rpc
   if (result.kind === 'refused') return result;
   if (result.kind !== 'joined') return { kind: 'uncertain' };
   const { clusterId, epoch, member } = result;
-  // `certificates` is null if the CA was replaced meanwhile. The joiner's next attempt gets the remembered result.
+  // `certificates` is null if the CA was replaced meanwhile. The joiner retries, and gets the same result without a
+  // second join.
   const certificates = credentials.certify(member, replica.state);
   if (certificates === null) return { kind: 'uncertain' };
   const { replicaId } = member;
@@ -151,9 +155,9 @@ async function admit(replica: AdmittingReplica, proposal: Proposal): Promise<Rpc
 /** The reason to refuse a join, apart from its address; else null. */
 function joinError(state: ClusterState, request: RequestOf<'join'>, caller: Caller): UserError | null {
   const token = state.tokens.get(request.tokenId);
-  // A repeated join (its answer was lost) has used the token already, and must not be refused as "used up".
-  // Expiry is checked against the log's time. A token that has expired since is refused by the state machine, so that no
-  // refusal depends on a time that a restart could lose.
+  // A repeated join (its answer was lost) has used the token already, and must not be refused as "used up". Expiry is
+  // checked against the time in the log, not the clock, which a restart could roll back. If the token has expired since
+  // that time, the state machine refuses the join.
   const checked =
     isRepeated(state, request) && token !== undefined
       ? { ok: true as const, token }

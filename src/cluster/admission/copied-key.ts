@@ -34,8 +34,8 @@ export async function copiedKeyError(
   const member = state.members.get(nodeIdOf(request.publicKey));
   if (member === undefined) return await keptLeaseError(state, request, leader);
   if (await isSameHost(state, member, request, leader)) return null;
-  // A new key could not get the name of a permanent member either. So do not make the host replace its key,
-  // which may be the original.
+  // A permanent member's name would be refused with a new key too. So this avoids KEY_IN_USE, which would make the host
+  // discard a key that may be the original.
   return member.name === request.name && !member.ephemeral ? twinRuns(member) : keyInUse(member.name);
 }
 
@@ -80,7 +80,8 @@ async function keptLeaseError(
   if (attributes.publicIp === address && (hasLocalAddress || !isShared)) return null;
   const holder = state.history.tenures.findLast((period) => period.nodeId === nodeId)?.name ?? name;
   if (holder !== name) return keyInUse(holder);
-  // A tunnel follows a host whose router has a new address, so the joining host itself would reply to the probe.
+  // With the same interface address, this may be the same host behind a router with a new public address. Its tunnel
+  // follows it there, so a probe would reach the joining host itself, and prove nothing.
   if (hasLocalAddress) return null;
   return (await leader.rollCall.probe(nodeId)) === 'replied' ? keyInUse(holder) : null;
 }

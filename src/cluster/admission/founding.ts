@@ -17,8 +17,8 @@ export type FoundingRound = 'initialising' | 'founding';
 /** Timeout of a probe. A host on the same network answers in milliseconds; one that is down must not hold up `init`. */
 const PROBE_MS = 1_000;
 /**
- * How often a peer that has not decided about its own `init` is probed again. The probes outlast its first round, and
- * stay below its limit of connections per address.
+ * How often to repeat the probe of a peer that is still `initialising`. The repeats last longer than that stage, and stay
+ * below the peer's limit of connections per address.
  */
 const REPEATS_MAX = 10;
 const REPEAT_MS = 250;
@@ -38,9 +38,10 @@ export async function askNamedPeers(
 }
 
 /**
- * Probes one host in `--peers`, and returns an error, or null if this host may create the cluster. If that peer is one
- * round behind, waits for its decision: it may be giving way to this host, or may have probed it earlier and continue.
- * Giving way at once could leave no cluster, and continuing could create two.
+ * Probes one host in `--peers`, and returns an error, or null if this host may create the cluster. If this host is
+ * `founding` and the peer still `initialising`, waits for the peer's decision: the peer may give way, or may have probed
+ * this host too early to see it, and continue. Giving way at once could leave no cluster, and continuing could create
+ * two.
  */
 async function askPeer(
   self: Ip,

@@ -23,12 +23,13 @@ export function addressError(
   const holder = [...state.members.values()].find(
     (member) => member.address === address && !member.behindNat && member.publicKey !== request.publicKey,
   );
-  // Any other address is handed over if its holder has lost it (address-handover.ts). A host with the holder's name is
-  // probably that host reinstalled, and an address in `--peers` would make the joiner a voter.
+  // The leader normally reassigns an address that its holder has lost (address-handover.ts). Two cases are refused: a
+  // joiner with the holder's name is probably that host reinstalled, and an address in `--peers` would make it a voter.
   const isPeer = state.peers.includes(address);
   if (holder !== undefined && (holder.name === request.name || isPeer)) return addressTaken(holder);
   if (seenAt === address) return null;
-  // Inside a site nobody sees the joiner's public address. Unverified, it must not take anything from another host.
+  // A joiner in the voters' private network connects from its local address, so its public address cannot be verified. It
+  // is accepted only if no other host announces it, and `--peers` does not list it.
   const isInside = seenAt === request.localAddress && isInnerAddress(state, voters, request.reachedAt);
   return isInside && !isPeer && !isAnnounced(state, request) ? null : otherAddress(request, seenAt);
 }
@@ -61,8 +62,8 @@ function isAnnounced(state: ClusterState, { address, publicKey }: Join): boolean
 
 /**
  * The error for a host behind NAT that has reached the cluster at a public address which no voter announces; else null.
- * After its next start it would find no voter, and no voter can connect to it. An only voter is exempt, because it
- * learns its public address from the joining host, unless other members need its private one.
+ * After its next start that host would find no voter, and no voter can connect to it. A sole voter is exempt, because it
+ * learns its public address from the joining host, unless other members need that voter's private address.
  */
 function unreachableVoters(
   state: ClusterState,

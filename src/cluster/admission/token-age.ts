@@ -1,7 +1,7 @@
 /**
- * Estimates when replacements of the CA outdate a token. Its text names the CA of its creation, and hosts
- * present only the latest CAs. The cluster does not record that CA, so this compares dates. Those come from
- * the wall clocks of several hosts, so the result must never refuse a join. Pure.
+ * Estimates when replacements of the CA make a join token unusable. A token pins the CA that was current at its creation,
+ * and hosts present only the latest few CAs. The cluster does not record which CA a token pins, so this compares dates.
+ * They come from several hosts' wall clocks, so the result must never refuse a join. Pure.
  */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';

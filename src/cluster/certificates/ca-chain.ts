@@ -21,7 +21,7 @@ export function isFull(chain: CaChain): boolean {
   return chain.length >= CA_CERTIFICATES_MAX;
 }
 
-/** True if the epoch had CAs before those of the chain, so that it may have tokens that fit none of them. */
+/** True if older CAs have been dropped from the chain, so that an old join token may match none of its CAs. */
 export function lacksFirstCa(chain: CaChain): boolean {
   const oldest = chain.at(-1);
   return oldest !== undefined && isSuccessor(oldest);

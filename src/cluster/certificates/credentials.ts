@@ -100,7 +100,8 @@ export class Credentials {
     if (member !== undefined) return member.publicKey === key;
     if (state !== null && isRetired(state, claimed)) return false;
 
-    // A new host that replays the log passes through CAs that may be too old to verify today's voters.
+    // Voters from cluster.json are recognised by key: while a new host replays the log, its CA may be too old to verify
+    // them.
     const voter = this.#membership.known.find(({ replicaId }) => replicaId === claimed);
     if (voter !== undefined) return nodeIdOf(key) === voter.nodeId;
     return this.#isCertified(certificate, claimed, state);

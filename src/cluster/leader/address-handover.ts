@@ -1,6 +1,6 @@
 /**
  * The leader's decision on an address that one host announces while another member has it on record, as after DHCP has
- * given it away. A host is its key, so the address belongs to the host whose key responds there.
+ * reassigned it. The address goes to the host that proves its identity key there.
  */
 import type { Endpoint, ReplicaId } from '../../../raft/index.ts';
 import { deadline } from '../../lib/async/deadline.ts';
@@ -51,8 +51,8 @@ async function isJustified(
   command: Proposal,
   { state, self, hostAt = connectTo }: HandoverOptions,
 ): Promise<boolean> {
-  // A joining host does not listen yet; admission has checked that it connects from the address. The leader may not reach
-  // its own address behind NAT.
+  // Two claimants are not dialled: a joining host, which does not listen yet and whose source address was checked at
+  // admission, and the leader itself, which may be unable to reach its own address behind NAT.
   const connectsFromThere =
     command.kind === 'join' || state()?.members.get(claimant.nodeId)?.replicaId === self;
   const [atHolderPort, atClaimantPort] = await Promise.all([

@@ -48,8 +48,8 @@ export class LeaseGuard {
       if (conflict !== null) throw new TsflannelError(conflict);
       return append();
     };
-    // Check and append such commands one at a time, because two clones may join at the same moment. A MAC
-    // that is derived from the node id cannot collide in this way.
+    // Commands with a MAC of the host's own choice are checked and appended one at a time, because two clones may join at
+    // the same moment. A MAC that is derived from the node id cannot collide in this way.
     const isChosen = newDevices(state, command).some(
       ({ family, mac }) => mac !== vtepMac(command.nodeId, family),
     );
@@ -62,8 +62,9 @@ export class LeaseGuard {
     seenAt: string | undefined,
   ): Promise<boolean> {
     const { publicIp, publicIpv6, interfaceIp } = lease.attributes;
-    // Inside a site with 1:1 NAT, a host connects from its private address, which flannel does not publish. Its public
-    // address was checked when it joined, unless that is a NAT router's, which anybody may announce.
+    // The address also counts as proven if the member record has it, because it was checked at the join: with 1:1 NAT, a
+    // host connects to its neighbours from a private address that flannel's leases lack. This does not hold for a NAT
+    // router's address, which any host may announce.
     const isShared = claimant.behindNat || lease.attributes.behindNat;
     const isRecordedThere = !isShared && addresses.includes(claimant.address);
     const connectsFromThere =

@@ -1,10 +1,10 @@
 /**
- * Finds the local container addresses that another host may still attribute to an earlier container, because it has
- * not confirmed the newest version of this host's container list. No I/O.
+ * Finds the local container addresses that another host may still attribute to an earlier container, because it has not
+ * confirmed the newest version of this host's container list. No I/O.
  *
- * Both ends check a packet, so a policy leaks only if each host has an outdated list of the other. A host therefore
- * opens a changed address to another only after a confirmation, which arrives behind that host's own changes. Of two
- * hosts that change at once, the one that is confirmed later then has the other's list.
+ * Both hosts filter each packet, so a policy leaks only if each has an outdated list of the other. A host therefore
+ * blocks a reassigned address for a peer until that peer confirms the new list. A confirmation arrives after the peer's
+ * own list changes, so if both hosts change at once, the one that gets its confirmation later has the other's list.
  */
 import type { Ip } from '../../lib/net/ip.ts';
 import { recordDigest } from '../state/containers/digest.ts';

@@ -1,9 +1,10 @@
 /**
  * Holds each peer's request for container lists until the feed (list-feed.ts) has a change for it. After a restart,
- * hundreds of learners need the lists of all hosts. They are served over many turns of the event loop, so that
- * heartbeats and writes to the disk go on.
+ * hundreds of learners need the lists of all hosts. They are served over many turns of the event loop, so that heartbeats
+ * and writes to the disk go on.
  *
- * A confirmation must not overtake another host's change. So voters never wait, and neither does a reader between two pages.
+ * Voters, and readers in the middle of several pages, are never delayed: otherwise a host could see its own list
+ * confirmed before it has received another host's earlier change (see confirmations.ts).
  */
 import type { ReplicaId } from '../../../raft/index.ts';
 import { Worker } from '../../lib/async/worker.ts';
@@ -111,8 +112,8 @@ export class ListReaders {
     if (mayWait && (this.#updatesLeft <= 0 || this.#feed.hasRead(request, this.#dueRevision))) return;
     const page = this.#feed.page(request);
     if (page === null) {
-      // Advance the request to the present revision, so that idle readers share the next search, however long
-      // ago their last page was.
+      // Advances a standby request to the present revision, so that all idle readers have the same request, and the feed
+      // builds one page for them all.
       if (request.standby)
         this.#waiting.set(peer, { request: { ...request, since: this.#feed.revision }, isVoter, respond });
       return;

@@ -1,6 +1,6 @@
 /**
- * Numbers the versions of this host's container list, and settles the present one: finds a log index at which
- * the log is known to have it, from which on other hosts can use their logs instead.
+ * Numbers the versions of this host's container list, and "settles" the present version: finds a log index at which the
+ * log is known to have that list. Hosts that have reached the index can then use their log's copy.
  */
 import { deadline } from '../../lib/async/deadline.ts';
 import { Worker } from '../../lib/async/worker.ts';

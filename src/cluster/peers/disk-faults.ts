@@ -108,8 +108,8 @@ export class DiskFaults {
   }
 
   /**
-   * Whether this host keeps a session with the peer, which it does if either is a voter. Only such peers are listed,
-   * because only a session shows that a clone's original still runs, and ends an entry.
+   * Whether this host keeps a session with the peer, which it does if either is a voter. Only such peers are listed:
+   * without a session, this host could neither tell a faulty host from a clone of a running one, nor see it recover.
    */
   #connectsTo(peer: ReplicaId): boolean {
     const { trust, id } = this.#replica;

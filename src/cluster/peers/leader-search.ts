@@ -1,10 +1,10 @@
 /**
- * Finds the leader for a host that has none, because the voters or their addresses have changed. They cannot dial it if it
- * is behind NAT or a firewall. So it tries its contacts and the DNS names of the voters, and asks the members that it knows
- * where the leader is. All of these are only hints: the host at that address has to prove that it is a member.
+ * Finds the leader for a host that has none, because the voters or their addresses have changed. The voters cannot dial a
+ * host behind NAT or a firewall. So the host tries its contacts and the DNS names of the voters, and asks the members
+ * that it knows where the leader is. All of these are only hints: whoever responds has to prove that it is a member.
  *
- * In a large cluster, hundreds of hosts lose the leader together. Each learner then asks the members in an order of its own, and
- * only one at a time, so that a member gets about one request in each pause.
+ * In a large cluster, hundreds of hosts lose the leader together. Each learner then asks the members in its own random
+ * order, one at a time, so that a member gets about one request in each pause.
  */
 import { randomInt, type X509Certificate } from 'node:crypto';
 import type { Endpoint, RaftStatus, ReplicaId } from '../../../raft/index.ts';
@@ -160,12 +160,12 @@ export class LeaderSearch implements AsyncDisposable {
     const asked = batch.map(async ({ isInNetwork, ...endpoint }) => {
       if (this.#options.isWaitingAt?.(endpoint)) return;
       const member = await this.#identify(endpoint, signal, onConnect);
-      // A session must not run through the container network, which depends on it.
+      // An address in the container network is not used for the session, because that network depends on the session.
       if (member !== null)
         await this.#follow(member.isLeader && !isInNetwork ? endpoint : member.leader, member, signal);
     });
     await Promise.all(asked);
-    // The extra pause limits handshakes. A dead member costs no handshake, unlike a member that is too busy to respond.
+    // The extra pause limits the load of TLS handshakes, so it applies only if a member has accepted the connection.
     const extraMs = hasConnected ? this.#extraPauseMs() : 0;
     this.#worker.wake(backoffMs(rounds + 1, PAUSE_MS_MIN, PAUSE_MS_MAX) + extraMs);
   }

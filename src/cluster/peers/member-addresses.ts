@@ -37,7 +37,7 @@ export class AddressSearch implements AsyncDisposable {
   #turn = 0;
   #intervalsToSkip = 0;
 
-  /** `slowdown` multiplies the interval, because all learners of a large cluster miss a dead voter together. */
+  /** `slowdown` multiplies the interval, because all learners of a large cluster would search for a dead voter at once. */
   constructor(replica: SearchingReplica, log: Log, slowdown: () => number = () => 1) {
     this.#replica = replica;
     this.#slowdown = slowdown;

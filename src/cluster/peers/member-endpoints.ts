@@ -24,7 +24,7 @@ export function endpointsFrom(own: Location | undefined, peer: Location): readon
   if (own === undefined || localAddress === undefined) return outer;
   const inner = { host: localAddress, port };
   const ownLocal = own.localAddress ?? own.address;
-  // Two homes behind one carrier-grade NAT may have both addresses in common.
+  // The local addresses must differ: two homes behind one carrier-grade NAT may share both the public and the local one.
   if (own.address === address && ownLocal !== localAddress) return [inner, ...outer];
   if (!mayBeNeighbours(ownLocal, localAddress)) return outer;
   const site = cidrOf(ownLocal, SITE_LENGTH[ipFamily(ownLocal)]);

@@ -34,7 +34,7 @@ export interface PeerDirectoryOptions {
 
 export class PeerDirectory implements AsyncDisposable {
   readonly leaderSearch: LeaderSearch;
-  /** The learners whose lists this host fetches directly. */
+  /** The learners from which this host fetches container lists directly. */
   learnerPeers: readonly ReplicaId[] = [];
   readonly #replica: DirectoryReplica;
   readonly #options: PeerDirectoryOptions;
@@ -91,7 +91,9 @@ export class PeerDirectory implements AsyncDisposable {
     return role === 'learner' || !(voters.includes(peer) || outgoing.includes(peer));
   }
 
-  /** Whether this host is one of many learners that dial the peer, all at once when it restarts. */
+  /**
+   * Whether this host must wait in the peer's handshake queue, as one of many learners that all dial it when it restarts.
+   */
   waitsItsTurn(peer: ReplicaId): boolean {
     const { role, configuration } = this.#replica.raft;
     return role === 'learner' && isLarge(configuration) && !this.isFellowLearner(peer);

@@ -1,7 +1,7 @@
 /**
- * The `presence` request, by which a host at a new address asks whether it is still running elsewhere, and the responses
- * to it. If it is, the sender is a copy (src/agent/membership/copy-check.ts). The request is signed and sent anonymously: a
- * session as a member would already replace that of the original.
+ * The `presence` request, by which a host that finds itself at a new address asks whether its key is still in use
+ * elsewhere. If so, the sender is a clone (src/agent/membership/copy-check.ts). The request is signed, and sent over an
+ * anonymous connection, because a member's session would replace the session of the original.
  */
 
 import { randomUUID } from 'node:crypto';
@@ -134,8 +134,8 @@ export class PresenceServer {
 
   async #find(nodeId: NodeId, pingsSubnet: boolean): Promise<Presence> {
     const replica = this.#replica;
-    // The request has this host's key, so this host is the original, unless it is itself waiting at a new address.
-    // Then it has received its own request through NAT, or is no more the original than the sender is.
+    // The sender has this host's own key, so this host is the original. That does not hold if this host is also checking
+    // a new address: the request may be its own, returned through NAT, or both machines may be clones.
     if (nodeId === replica.identity.nodeId) return replica.sessions.isHeld ? 'nothing' : 'agent';
     const { state } = replica;
     const member = state?.members.get(nodeId);

@@ -1,8 +1,9 @@
 /**
- * Decides whether a host is behind NAT, and at which public address, from where other members see it. Pure.
+ * Decides whether a host is behind NAT, and at which public address, from the source addresses that other members see.
+ * Pure.
  *
  * Members disagree: a neighbour sees the local address, a remote voter the router's, and any of them may be disconnected.
- * So the record changes only on evidence against it, never for lack of evidence.
+ * So the recorded address changes only on evidence against it, never for lack of evidence.
  */
 import { groupBy } from '../../lib/collections/group-by.ts';
 import { compareIp, type Ip } from '../../lib/net/ip.ts';

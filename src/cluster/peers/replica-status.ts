@@ -10,7 +10,7 @@ import type { Trust } from '../trust/trust.ts';
 import { votersOf } from './known-members.ts';
 import { endpointsFrom } from './member-endpoints.ts';
 
-/** How many learners are asked. They matter where no voter is intact, or where they have become voters since a backup. */
+/** How many learners are asked. Their state matters if no voter is intact, or if they have become voters since a backup. */
 const LEARNERS_MAX = 8;
 
 export interface ReportingReplica {

@@ -1,4 +1,4 @@
-/** Keeps this host's sessions with the members that its directory wants, and reports on them. */
+/** Maintains this host's sessions with the members that `PeerDirectory` selects, and reports on them. */
 import type { PeerStatus, PeerTransport, ReplicaId } from '../../../raft/index.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { KnownMember } from '../cluster-file.ts';

@@ -1,4 +1,6 @@
-/** Describes how two hosts' histories differ, from what each says of itself, and finds the recovery plan. Pure. */
+/**
+ * Describes how two hosts' Raft histories differ, from what each host says of itself, and finds the recovery plan. Pure.
+ */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { OwnChanges } from '../../api/problems/history.ts';
 import type { Problem } from '../../api/status.ts';
@@ -20,7 +22,8 @@ export interface Comparison {
 
 export function divergenceProblem({ own, other, isBound, isHalted }: Comparison): Problem {
   const isTrusted = ownClaimCounts({ isLearner: own.isLearner, isBound }, other);
-  // The other side is always trusted, because a divergence is reported only for a host whose claim counts.
+  // The other host is always trusted: a divergence is recorded only if trust/rules.ts lets this host act on its
+  // statements.
   const step = recoveryPlan({ kind: 'diverged', sides: [sideOf(own, isTrusted), sideOf(other, true)] });
   return problem('history-diverged', { own, other, isHalted, step });
 }

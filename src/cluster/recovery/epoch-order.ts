@@ -1,7 +1,7 @@
 /**
- * Orders the epochs of a cluster. Their numbers are not enough: a host that was rolled back to before a
- * recovery may give its next epoch a number that is already taken. Two such epochs have no CA in common, and
- * their first CAs tell which began later. Pure.
+ * Orders the epochs of a cluster, each of which begins with `init`, a recovery or a restore. Their numbers are not
+ * enough: a host that was rolled back to before a recovery may give its next epoch a number that is already taken. Two
+ * such epochs have no CA in common, and their first CAs tell which began later. Pure.
  */
 import type { X509Certificate } from 'node:crypto';
 import { type CaChain, chainOf, hasOutrun, haveCommonCa, isFull } from '../certificates/ca-chain.ts';

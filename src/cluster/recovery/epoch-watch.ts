@@ -188,8 +188,8 @@ export class EpochWatch implements AsyncDisposable {
     this.#forgetAllBut(absent);
 
     const hasLeader = this.#replica.raft.leader !== null;
-    // A probe would overtake the queue of handshakes at a busy voter. If that voter is in another epoch, it
-    // refuses the handshake, and is probed then.
+    // A voter at which this host is queued for a handshake is not probed, because that would bypass the queue. If the
+    // voter is in another epoch, it refuses the handshake, and is probed then.
     const busy = this.#replica.peers().flatMap(({ replica, waitsAt }) => (waitsAt ? replica : []));
     const due = absent
       .filter(({ replicaId }) => !busy.includes(replicaId))

@@ -1,8 +1,8 @@
 /**
- * Carries drains and fixed learner roles into a new epoch, which has no member record for a host until that
- * joins again. The host that begins the epoch notes them in cluster.json, and proposes them as soon as it
- * sees the join. They are not in the replicated state, because a new field would keep hosts with an older
- * version from joining after a disaster.
+ * Restores the effects of `member drain` and `member demote` after a recovery, which drops each host's member record
+ * until the host joins again. The recovering host notes these settings in cluster.json, and proposes them as soon as it
+ * sees the join. They are not in the replicated state, because a new field would keep hosts with an older version from
+ * joining after a disaster.
  */
 
 import { Worker } from '../../lib/async/worker.ts';
@@ -31,9 +31,9 @@ export function formerMembersOf(
 }
 
 /**
- * The commands that give a returned member its former settings. A learner asks for its role itself, unless it
- * has an older version or has lost its database. A role from `join --voter` is kept, except where it cannot
- * be told from the effect of `--peers`. Pure.
+ * The commands that give a returned member its former settings. A learner normally requests its role itself, but not if
+ * it has an older version or has lost its database. An explicit `join --voter` is respected, unless the host is in
+ * `--peers`, which would have made it a voter anyway. Pure.
  */
 export function restoringProposals(
   { peers }: ClusterState,

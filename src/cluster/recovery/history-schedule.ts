@@ -37,7 +37,8 @@ export function longestIntervalMs({ raft }: Replica): number {
 }
 
 export function peersToCompare(replica: Replica): readonly ReplicaId[] {
-  // Sessions are held while this host may be a clone, whose old state must not be reported as its original's.
+  // A host that may be a clone has suspended its sessions. It must not compare, or its old state would pass for the
+  // original's.
   if (replica.sessions.isHeld) return [];
 
   const peers = replica.peers().map((peer) => peer.replica);
@@ -62,9 +63,9 @@ function possibleFounders(replica: Replica): readonly ReplicaId[] {
 }
 
 /**
- * Whether this host compares its history with the peer's. In a large cluster, the voters leave the comparison
- * with learners to those learners. A voter without a session may be overloaded there, so only a host that was
- * rejected as a non-member opens a new connection for a comparison.
+ * Whether this host compares its history with the peer's. In a large cluster, the voters leave the comparison with
+ * learners to those learners. It also uses only existing sessions there, because a disconnected voter may be overloaded.
+ * The exception is a host that was rejected as a non-member, which cannot have a session.
  */
 export function isCompared(replica: Replica, peer: ReplicaId): boolean {
   const isReachable = replica.reachesAgent(peer) || replica.removedBy !== null;

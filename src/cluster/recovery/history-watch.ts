@@ -35,7 +35,7 @@ const REQUEST_MS = 5_000;
 /** How long to wait for the entries that the other host has already applied. */
 const CATCH_UP_MS = 2_000;
 /**
- * For how many intervals a difference is reported without a new confirmation. It must end, because the other
+ * For how many intervals a difference is reported without being seen again. The report must expire, because the other
  * host may have been reinstalled.
  */
 const SHOWN_INTERVALS = 3;
@@ -179,7 +179,8 @@ export class HistoryWatch implements AsyncDisposable {
       { wantsInventory: true },
       deadline(REQUEST_MS, signal),
     );
-    // The member may have left meanwhile. A host without a record would be taken for one of a lost history.
+    // Stop if the member has left during the request. Otherwise it would be reported as a host that only the other
+    // history knows.
     if (replica.state?.members.has(member.nodeId) !== true) return;
     const { nodeId, name } = member;
     if (response?.inventory === undefined)
@@ -260,10 +261,9 @@ export class HistoryWatch implements AsyncDisposable {
   }
 
   /**
-   * Whether a divergence is hidden because the other host has stopped as rolled back. That host has a problem
-   * of its own, whose advice considers all hosts. The advice for a divergence considers only two, so each
-   * learner would name itself for a recovery. A halted replica keeps its report, because it needs a recovery
-   * plan itself.
+   * Whether a divergence is hidden because the other host has stopped as rolled back. That is reported as a separate
+   * problem, whose advice considers all hosts. The advice for a divergence compares only two hosts, so every learner
+   * would propose itself for the recovery. A halted replica keeps its report, because it needs a recovery plan itself.
    */
   #isSuperseded(nodeId: NodeId): boolean {
     return this.#replica.conflictWith === null && this.#options.hasStopped(nodeId);

@@ -1,7 +1,7 @@
 /**
- * A new machine that restores a snapshot under the name of a lost host takes over that host's forwarded ports. That is
- * safe, because whoever restores a snapshot controls the whole state anyway. A host that joins can choose any name, so
- * it inherits nothing by it. Pure.
+ * Lets a new machine that restores a snapshot under the name of a lost host take over that host's forwarded ports. That
+ * is safe, because whoever restores a snapshot controls the whole state anyway. An ordinary `join` inherits nothing,
+ * because a joining host can choose any name. Pure.
  */
 import { mappingText, type PortRange } from '../../config/ports.ts';
 import type { Member } from '../state/members/member.ts';

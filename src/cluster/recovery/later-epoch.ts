@@ -7,8 +7,8 @@ import { probe } from '../rpc/probe.ts';
 import { compareEpochs, epochOf, mayJoin } from './epoch-order.ts';
 
 /**
- * True if one of `contacts` claims a later epoch of this host's cluster. That epoch has a new CA, so the
- * claim is unverified without `caDigest`, which is that of a token.
+ * True if one of `contacts` claims a later epoch of this host's cluster. That epoch has a new CA, so the claim is
+ * verified only if `caDigest`, the CA digest from a join token, is given.
  */
 export async function isLaterEpochAt(
   contacts: readonly Endpoint[],

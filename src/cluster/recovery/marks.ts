@@ -1,7 +1,6 @@
 /**
- * The marks that keep an agent from starting on a data directory that was rolled back or copied. Without
- * them, a service manager would restart the agent until it passes the check, or until a clone's original
- * reboots.
+ * Markers on disk that keep an agent from starting on a data directory that was rolled back or copied. Without them, a
+ * service manager would keep restarting the agent until the check happens to pass, as when a clone's original reboots.
  */
 import { join } from 'node:path';
 import { readFileBounded, writeFileAtomic } from '../../lib/files/atomic-file.ts';

@@ -76,8 +76,8 @@ function keptData(facts: Facts): readonly string[] {
 }
 
 /**
- * Warns of the containers with data that are still here. A move removes the old container, so these may have the only
- * current data.
+ * Warns of the containers with data that are still here. Moving a service removes its old container, so a remaining
+ * container may have the only current data.
  */
 function dataRisks(facts: Facts): readonly string[] {
   const { placement, containers, hasLeftProject } = facts;

@@ -1,6 +1,6 @@
 /**
- * `spread --leave`: takes this host out of a Compose project, and keeps its data. Compose is disabled first and the record
- * is removed last, so an interrupted run starts nothing, and the next run completes it.
+ * `spread --leave`: takes this host out of a Compose project, and keeps its data. Compose is disabled first and
+ * placement.json is removed last, so that an interruption starts no service, and repeating the command completes it.
  */
 import { deadline } from '../../../lib/async/deadline.ts';
 import { pollUntil } from '../../../lib/async/poll.ts';

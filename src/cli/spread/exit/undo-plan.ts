@@ -14,7 +14,7 @@ import { keysOf } from '../project.ts';
 import { dataText, MOVING_GUIDE } from '../storage.ts';
 import { NO_CLUSTER } from '../survey.ts';
 
-/** The facts of a placement with all services on this host. `claims` also covers the services that run here. */
+/** The facts as if all services were placed on this host. Unlike in `Facts`, `claims` includes services that run here. */
 export interface UndoFacts extends Facts {
   readonly lacksAgent: boolean;
   /** The network names that are reserved for the project. */
@@ -35,7 +35,7 @@ export interface UndoPlan {
 
 /** Throws TsflannelError (exit 7) while another host has a part of the project. */
 export function requireOnlyHost(facts: UndoFacts): void {
-  // A host that is about to hand over its data must not be told to leave yet.
+  // Placements are checked first: a host whose data has yet to be moved here must not be told to run `--leave`.
   rejectConflicts(placementConflicts(facts));
   rejectConflicts(hostConflicts(facts));
 }
@@ -49,7 +49,8 @@ export function planUndo(facts: UndoFacts): UndoPlan {
   const outdated = containers.filter(isOutdated).map(({ service }) => service);
   const recreated = keysOf(placement.services).filter((key) => outdated.includes(key));
 
-  // Without a cluster, a placement on one host is plain Compose. So its plan has the changes to mounts, ports and files.
+  // Planned for one host and no cluster, `spread` equals plain Compose, so this plan shows how mounts, ports and files
+  // change.
   const services = placement.services.map((service) =>
     recreated.includes(service.key) ? { ...service, isEnabled: true } : service,
   );

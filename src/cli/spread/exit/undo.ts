@@ -35,7 +35,8 @@ export async function undoSpread(context: Context): Promise<void> {
 
   for (const name of facts.leftovers) await run.docker.removeContainer(name);
   for (const name of plan.released) await run.docker.removeNetwork(name);
-  // Services with `env_file: .env` would get the old line, and be recreated again by the next `up`.
+  // `.env` is restored first. Otherwise services with `env_file: .env` would get the old COMPOSE_FILE in their
+  // environment, and the next `up` would recreate them again.
   await restoreEnvFile(files, facts.earlier);
   await recreateAndStart(run.docker, facts, plan);
   await removePlacement(files, project);
@@ -56,7 +57,8 @@ async function checkedPlan({ run, files, facts, move }: WholeProject): Promise<U
     reserved: await run.docker.networks(`${RESERVATION_LABEL}=${placement.name}`),
   };
   requireOnlyHost({ ...facts, ...more });
-  // A new image may declare other volumes. It is fetched only now, so that a refusal is quick.
+  // A missing image may declare further volumes, so the second survey pulls it. That comes after the check above, so that
+  // a conflict is reported without waiting for a pull.
   const lacksImage = enabledServices(placement).some(({ key }) => !storage.imageVolumes.has(key));
   return planUndo({ ...(lacksImage ? await survey(run, files) : facts), ...more });
 }

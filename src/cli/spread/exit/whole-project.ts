@@ -29,7 +29,7 @@ export async function readWholeProject(context: Context): Promise<WholeProject> 
   const { flags, output, terminal } = context;
   const memberName = await readMemberName(context);
   const thisHost = memberName ?? hostname();
-  // An orphan may have the only reference to an anonymous volume.
+  // Compose must not remove orphaned containers, which may hold the only reference to an anonymous volume.
   const environment = { ...terminal.environment, COMPOSE_REMOVE_ORPHANS: 'false' };
   const run: Spread = {
     context,

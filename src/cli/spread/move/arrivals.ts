@@ -44,7 +44,10 @@ export function placedConflicts(facts: Facts, pending: readonly string[]): reado
   });
 }
 
-/** The facts with the old containers' volumes for the images that this host has yet to pull. */
+/**
+ * Adds to the facts the volumes that images declare, taken from the old host's containers where this host lacks the
+ * image.
+ */
 export function withImageVolumes(facts: Facts, containers: readonly RemoteContainer[]): Facts {
   const assumed = containers.map(({ service, imageVolumes }) => [service, imageVolumes] as const);
   const imageVolumes = new Map([...assumed, ...facts.storage.imageVolumes]);
@@ -68,7 +71,7 @@ export function movingArrivals(facts: Facts, arrivals: readonly Arrival[]): read
   const moving = arrivals.filter(
     (each) => withData.includes(each) || each.container.mounts.some(({ source }) => origins.includes(source)),
   );
-  // A service has more dependencies than any of its dependencies.
+  // A client has more transitive dependencies than any service that it depends on, so this count sorts clients first.
   const depth = ({ service }: Arrival): number => withLocalDependencies(facts, [service]).length;
   return moving.toSorted((first, second) => depth(second) - depth(first));
 }

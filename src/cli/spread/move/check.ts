@@ -32,7 +32,7 @@ import { isStillCurrent, replacedVolumeConflicts } from './resume.ts';
 import { findCopy } from './staging.ts';
 import { prematureConflicts, writerConflict } from './uses.ts';
 
-/** One run of `spread --data-from`. */
+/** The arguments and state of one `spread --data-from` command. */
 export interface Mover extends Spread {
   readonly oldHost: OldHost;
   /** The time of this attempt, as a part of names. */
@@ -142,7 +142,7 @@ async function reachSource(run: Mover, facts: Facts, pending: PendingMove | null
   }
   if (containers.length === 0) return { host: oldHost.destination, engine, containers };
 
-  // A staging system has the same names, but not the same container ids.
+  // The host is identified by container ids, because a test copy of the system would have the same container names.
   let host = facts.cluster.containers.find(
     ({ id }) => id && containers.some((each) => each.id.startsWith(id)),
   )?.node.name;
@@ -286,8 +286,8 @@ async function withSizes({ oldHost, sizes }: Mover, parts: readonly Part[]): Pro
 }
 
 /**
- * Refuses to move a running service that would then be down while it waits for another host. One that is down anyway may
- * wait.
+ * Refuses to move a running service that would then stay down, waiting for a dependency on another host. A service that
+ * is already stopped may move.
  */
 async function dependencyConflicts(
   { context }: Mover,

@@ -144,7 +144,7 @@ async function moveAndStart(run: Mover, { plan, files, earlier }: Checked, move:
     if (source !== null && record.phase !== 'copying') await requireCurrentCopy(run, journal, remaining);
     if (source !== null) await removeOldContainers(run, journal, source, remaining);
     await installCopies(run, journal);
-    // The guarded override has changed `.env`.
+    // Reads the files again, because `installCopies` has changed `.env`.
     await writePlacement(run, plan, await readProjectFiles(files.directory, context.terminal.environment));
     await discardMove(docker, files.placements, plan.placement.name, journal.move);
   } catch (error) {

@@ -41,7 +41,10 @@ async function realPathOf(path: string): Promise<string> {
   return await realpath(path).catch(async () => join(await realPathOf(dirname(path)), basename(path)));
 }
 
-/** One part for each destination. `stamp` tells this attempt's staging directories and older data from those of others. */
+/**
+ * Builds one part for each volume or directory to copy. `stamp` makes the names of the staging and backup locations
+ * unique to this attempt.
+ */
 export async function partsOf(
   project: string,
   pairs: readonly Pair[],
@@ -49,7 +52,8 @@ export async function partsOf(
 ): Promise<readonly Part[]> {
   const parts: Part[] = [];
   for (const [origin, sharing] of groupBy(pairs, ({ from }) => from.source)) {
-    // With `volumes_from`, an image's anonymous volume is really that of another service.
+    // Prefers a named destination: with `volumes_from`, what looks like an image's anonymous volume is another service's
+    // volume.
     const { service, to } = sharing.find((pair) => !isAnonymousSource(pair.to.source)) ?? sharing[0];
     const sources = sharing.map((pair) => pair.to.source);
     const common = { service: service.key, target: to.target, origin, sources, bytes: null };
@@ -78,7 +82,7 @@ export async function partsOf(
   return parts;
 }
 
-/** The directory that a part replaces. That of an anonymous volume does not exist before its container. */
+/** The directory that a part's copy replaces. An anonymous volume has no such directory until its container is created. */
 function pathOf({ volumesDirectory }: Site, { kind, destination }: Part): string {
   return kind === 'directory' ? destination : join(volumesDirectory, destination, '_data');
 }

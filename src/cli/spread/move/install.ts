@@ -63,7 +63,10 @@ export async function requireUnusedDestinations({ site, plan, move }: Journal): 
   rejectConflicts(await userConflicts(site, move.parts, containers));
 }
 
-/** Writes the new override with a line that only the move gets past, so that plain Compose starts nothing meanwhile. */
+/**
+ * Writes the new override with a line that makes Compose fail unless GUARD_VARIABLE is set, so that only the move can
+ * create containers meanwhile.
+ */
 async function writeGuardedOverride({ plan, files }: Journal): Promise<void> {
   const path = overridePath(files, plan.placement.name);
   await writeUserFile(await readUserFile(dirname(path), OVERRIDE_FILE), plan.override + GUARD_LINE);
@@ -108,7 +111,7 @@ async function putInPlace(
   if (await hasEntries(path)) await vacate();
   // The kernel replaces only an empty directory.
   await rename(from, path);
-  // The copy may come from the volume of an earlier attempt's container, which must keep a directory.
+  // `from` may be the volume of a container that an earlier attempt created, and Docker needs that directory to exist.
   await mkdir(from);
 }
 

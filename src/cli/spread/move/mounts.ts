@@ -63,8 +63,8 @@ export function refusal(service: string, source: string, reason: string): Confli
 }
 
 /**
- * Refuses the mounts that a move cannot copy. `volumes` are those of the old host. What only the file systems can tell
- * is checked elsewhere.
+ * Refuses the mounts that a move cannot copy. `volumes` are those of the old host. The checks that need the file systems
+ * are in check.ts and destinations.ts.
  */
 export function pairConflicts(
   facts: Facts,
@@ -137,7 +137,7 @@ export function otherMounts(
     const volume = volumes.find(({ Name }) => Name === mount.source);
     const oldClass = classifyMount({ ...mount, driver: volume?.Driver, options: volume?.Options ?? {} });
     const newClass = planned.find(({ target }) => target === mount.target)?.holds;
-    // Only this host's copy of a file shows that it is configuration.
+    // This host's classification wins for configuration, which can only be recognised by looking at the local file.
     const holds = newClass === 'configuration' ? newClass : oldClass;
     const entry = { service: service.key, source: mount.source };
     if (isPerHost(service) && mayHoldData({ holds })) staying.push({ ...entry, reason: 'per-host' });

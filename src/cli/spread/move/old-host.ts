@@ -131,7 +131,10 @@ export class OldHost {
     return (await this.#api.json('/volumes', volumeList)).Volumes ?? [];
   }
 
-  /** The writable mounts of all running containers, and where `origins` are. Both are real paths as far as the user can tell. */
+  /**
+   * The writable mounts of all running containers, and the paths of the `origins`. Symbolic links are resolved as far as
+   * the SSH user may read them.
+   */
   async writers(
     origins: readonly string[],
   ): Promise<{ readonly uses: readonly Use[]; readonly paths: readonly string[] }> {

@@ -44,8 +44,8 @@ export function abandonmentRisk(move: PendingMove): string {
 }
 
 /**
- * Plans a `spread` that moves no data. A placement that has none of the pending move's services here gives that move
- * up. Throws TsflannelError (exit 7) for any other placement, unless the move has only its last step left.
+ * Plans a `spread` that moves no data, although a move may be pending. If none of that move's services is placed here,
+ * the plan gives the move up. Otherwise throws TsflannelError (exit 7), unless all data is already in place.
  */
 export function planDespite(move: PendingMove | null, facts: Facts): Plan {
   if (move === null) return planSpread(facts);

@@ -1,4 +1,7 @@
-/** Finds what the local services need and this host lacks. Compose would say so only when the old containers are gone. Pure. */
+/**
+ * Finds what the local services need and this host lacks. Compose would report it only after the move has removed the old
+ * containers. Pure.
+ */
 import type { Facts } from '../facts.ts';
 import { clusterNetworks, usersOf } from '../networks.ts';
 import { type Conflict, localServices, type PlacedService } from '../placement.ts';

@@ -63,9 +63,9 @@ const pendingMove = openObject({
   phase: oneOf('copying', 'copied', 'installed'),
   /** The old host's name in the cluster. */
   host: string,
-  /** The id of its Docker, which identifies it once the containers are gone. */
+  /** The id of the old host's Docker, which identifies that host once the containers are gone. */
   engine: string,
-  /** When the old containers had stopped, or before that when the attempt began, in seconds by the old host's clock. */
+  /** When the old containers had stopped, in seconds by the old host's clock. Until they stop, the start of the attempt. */
   begunAt: number,
   /** The command that completes the move. */
   command: string,

@@ -20,7 +20,7 @@ export function isStillCurrent(
 ): boolean {
   const present = containers.filter(({ service }) => service === old.service);
   if (present.length > 0) return present.every((each) => isUntouched(old, each));
-  // Once a container is removed, its successor gets new anonymous volumes.
+  // A later container gets new anonymous volumes, so only the old container itself can have changed data in those.
   const own = parts.filter(({ service }) => service === old.service);
   const isOutOfReach = own.length > 0 && own.every(({ kind }) => kind === 'anonymous');
   return isOutOfReach ? !starts.includes(old.id) : starts.length === 0;

@@ -8,7 +8,7 @@ import { runTool } from '../../../linux/tools.ts';
 import type { Docker } from '../docker.ts';
 import { type Part, type PendingMove, writePendingMove } from './record.ts';
 
-/** A change of a modification time that every file system records. */
+/** A shift of the modification time that is large enough for the resolution of every file system. */
 const TIME_SHIFT_MS = 2_000;
 
 /** Creates a part's staging directory unless it exists, and returns its path. Only root can enter it. */
@@ -33,8 +33,8 @@ export async function discardStaging(
 }
 
 /**
- * Changes the identity of a staged copy, so that what an interrupted deletion leaves does not pass for the complete copy.
- * Unlike a new record, this works on a full disk.
+ * Changes the modification time of a staged copy, so that `findCopy` does not accept a half-deleted copy as complete.
+ * Unlike rewriting move.json, this works on a full disk.
  */
 async function voidStagedCopy(part: Part): Promise<void> {
   const path = await findCopy(part);
@@ -60,7 +60,7 @@ export async function flush(paths: readonly string[]): Promise<void> {
   if (paths.length > 0) await runTool('sync', ['--file-system', '--', ...paths]);
 }
 
-/** Identifies a directory across renames; null if it is missing. A new directory may get a deleted one's inode. */
+/** Identifies a directory across renames; null if it is missing. The time is included because inodes are reused. */
 export async function identityOf(path: string): Promise<string | null> {
   const found = await lstat(path, { bigint: true }).catch(() => null);
   return found === null ? null : `${found.ino}@${found.mtimeNs}`;

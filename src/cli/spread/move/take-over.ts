@@ -14,7 +14,7 @@ import { isUntouched } from './resume.ts';
 import { discardStaging, provideStaging } from './staging.ts';
 
 const KILLED_EXIT_CODE = 137;
-/** Agents know of each other's containers within two seconds. */
+/** How long to wait for this host's agent to list the old containers as stopped, which normally takes two seconds. */
 const STOP_SEEN_MS = 15_000;
 const POLL_MS = 200;
 
@@ -49,7 +49,10 @@ export async function stopAndCopy(run: Mover, journal: Journal): Promise<void> {
   }
 }
 
-/** A second Ctrl-C ends the process at once. The other signals do not, because a terminal that closes sends several. */
+/**
+ * Returns a signal that aborts on SIGINT, SIGTERM or SIGHUP. A second SIGINT ends the process at once. The other two
+ * never do, because a closing terminal sends several.
+ */
 function listenForSignals(): Disposable & { readonly signal: AbortSignal } {
   const controller = new AbortController();
   const abort = (): void => controller.abort();
@@ -94,7 +97,7 @@ export async function requireCurrentCopy(
   ]);
   await requireUntouched(run, move.host, containers);
   rejectConflicts(writers);
-  // A clone of the old host has the same container ids.
+  // If SSH has reached a clone of the old host, the container ids match, but the real containers are still running.
   if (!isSeenStopped)
     throw moveError(
       `The agent on ${move.host} still reports a container as running that was stopped on ${run.oldHost.destination}.`,
@@ -157,7 +160,7 @@ async function rollBack(
     for (const { id } of running) await oldHost.start(id);
   };
   try {
-    // The first request may still go to the session that Ctrl-C or the failure has ended.
+    // Tries twice, because the first request may go to the SSH session that Ctrl-C or the failure has ended.
     await restart().catch(restart);
   } catch {
     if (phase === 'copying') await discardStaging(docker, parts).catch(ignore);

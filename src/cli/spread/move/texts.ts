@@ -9,7 +9,10 @@ import type { Move } from './check.ts';
 import { servicesOf } from './pending.ts';
 import type { Part } from './record.ts';
 
-/** The last lines of a command that has moved nothing. It may repeat one that was killed before its own last lines. */
+/**
+ * The closing advice of a command that has moved nothing. An earlier command may have moved the data, and been killed
+ * before it printed its own advice.
+ */
 export const REMINDER: string =
   'Unless you have done so, run the same placement without --data-from on the other hosts, or "tsflannel spread --leave" on one that it no longer names. ' +
   'Until then, "docker compose up" on a former host would start the old data.';

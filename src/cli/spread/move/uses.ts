@@ -25,7 +25,7 @@ export function isWithin(path: string, directory: string): boolean {
   return path === directory || path.startsWith(`${directory}/`);
 }
 
-/** Whether a path is one that tools mount whole to manage or back up a host. They write no application's data. */
+/** Whether a path is one that management and backup tools mount whole. Such tools do not write an application's data. */
 function isWholeHost(path: string): boolean {
   return isSystemPath(path) || path.endsWith('/docker/volumes');
 }
