@@ -8,7 +8,7 @@ interface PeerSide {
   readonly side: LeaseSide;
 }
 
-/** The IPv4 sides of all peers, then their IPv6 sides. */
+/** The IPv4 parts ("sides") of all peers' leases, then their IPv6 parts. */
 export const peerSides = cached((peers: readonly Lease[]): readonly PeerSide[] => {
   const sides: PeerSide[] = [];
   for (const family of FAMILIES)

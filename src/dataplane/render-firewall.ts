@@ -114,7 +114,10 @@ function directSenders({ leases, onLink }: HostState, tunnel: Tunnel | null, fam
   return sortedIps(onLink, family);
 }
 
-/** The named networks for the firewall. A peer's slices have the sources and the clamp of its subnet. */
+/**
+ * The named networks for the firewall. A peer's part of each network gets the same allowed interfaces, MACs and MSS
+ * clamp as the peer's subnet.
+ */
 function firewallNetworks(state: HostState, named: NamedState, tunnel: Tunnel | null): FirewallNetworks {
   const holders = holdersOf(state.leases);
   const clamps = new Map(renderClamps(state).map(({ subnet, mtu }) => [subnet, mtu]));
@@ -146,7 +149,10 @@ function firewallNetworks(state: HostState, named: NamedState, tunnel: Tunnel | 
   };
 }
 
-/** Adds the MACs of a peer's bond to the one that ARP gave. Sorted, because balance-alb gives ARP each of them in turn. */
+/**
+ * Adds the MACs of a peer's bond to the one that ARP gave. The list is sorted to keep the rules stable, because a
+ * balance-alb bond answers ARP with each MAC in turn.
+ */
 function withBondMacs({ bondMacs }: HostState, hop: Ip, mac: Mac | null): readonly (Mac | null)[] {
   const further = bondMacs?.get(hop);
   return mac === null || further === undefined ? [mac] : [...new Set([mac, ...further])].sort();

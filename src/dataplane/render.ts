@@ -191,7 +191,7 @@ export function renderKernel(input: KernelInput): DesiredState {
   return { ...entries, ...scope, addresses, routes, sources: directSources(config, own, host), rules };
 }
 
-/** The rules that lead one family's container network to tsflannel's routes, and the routes for the rest. */
+/** The routing rules for one family's container network, and the unreachable routes for its unassigned addresses. */
 function networkRouting(
   { config, keepsFlannelRules }: LeaseSnapshot<NetworkConfig>,
   ownSubnet: Cidr,

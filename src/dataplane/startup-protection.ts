@@ -1,9 +1,9 @@
 /**
- * Finds out which devices and routes a starting agent may set up before its first pass over the firewall. Without their
- * tables they would let forbidden traffic through, so those tables must be left from the last run.
+ * Finds out which devices and routes a starting agent may set up before it has written its firewall rules. They would
+ * let forbidden traffic through unless the previous agent's nftables tables are still in the kernel:
  *
- * - A new VXLAN device needs the main table of its family. That of forwarded ports also needs its own (transit-filter.ts).
- * - The routes of a named network need the main table, and its bridge in the tables that isolate and restrict it.
+ * - A new VXLAN device needs the main nftables table. The device for forwarded ports also needs its own table.
+ * - The routes of a named network need the main table, and rules that isolate and restrict its bridge.
  */
 import type { LeaseSnapshot } from '../cluster/state/leases/lease.ts';
 import { bridgeOf, type NamedNetwork } from '../cluster/state/networks/named-network.ts';
@@ -17,13 +17,13 @@ import { transitLayout } from './transit/layout.ts';
 import { vxlanTunnel } from './tunnels/vxlan.ts';
 
 export interface StartupProtection {
-  /** The address families whose devices wait for the main table. */
+  /** The address families whose VXLAN devices must not be created until the main nftables table exists. */
   readonly unfiltered: readonly Family[];
   /** The named networks that keep their routes. */
   readonly networks: readonly NamedNetwork[];
 }
 
-/** Finds the devices and named networks that the last run has left protected. Rejects with a KernelError. */
+/** Finds the devices and named networks that the previous agent's rules still protect. Rejects with a KernelError. */
 export async function findStartupProtection(
   leases: LeaseSnapshot<NetworkConfig>,
   kernel: Pick<Kernel, 'read'>,

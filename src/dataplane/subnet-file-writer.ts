@@ -24,7 +24,7 @@ export class SubnetFileWriter {
   readonly #options: SubnetFileWriterOptions;
   /** The text that this process has published last; null before the first. */
   #published: string | null = null;
-  /** The version of the file whose owner was decided last. */
+  /** The inode, ctime and size that subnet.env had at the last check of whether another program owns it. */
   #examined = '';
   #isForeign = false;
   #isResetDue = false;

@@ -9,7 +9,9 @@ import type { Log } from '../lib/logging/log.ts';
 
 /** The timing and the log of a check. Without `onError`, an exception of `find` counts as a bug. */
 interface CheckOptions extends Partial<Omit<WorkerOptions, 'run'>> {
-  /** The log that gets each new problem at once. Without it, the agent's StatusLog writes the problems that last. */
+  /**
+   * The log that gets each new problem at once. Without it, the agent's StatusLog logs only the problems that persist.
+   */
   readonly log?: Log;
 }
 

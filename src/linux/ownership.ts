@@ -39,7 +39,7 @@ const BUILT_IN_RULES: ReadonlyMap<number, number> = new Map([
 /** Up to version 0.2.0, IPv4 probes used these tables too. */
 const PROBE_TABLES: readonly number[] = Object.values(PROBE_ROUTING).map(({ table }) => table);
 
-/** The tables for replies to forwarded ports, one for each entry. */
+/** The tables for replies to forwarded ports, one for each host that forwards them. */
 export const TRANSIT_TABLES = { first: MARKS.transitReply.value, count: 4_096 } as const;
 
 function isOurTable(table: number): boolean {
@@ -47,7 +47,10 @@ function isOurTable(table: number): boolean {
   return PROBE_TABLES.includes(table) || (table >= first && table < first + count);
 }
 
-/** The nominal priority of our routing rule for the container network. It follows our rules for probes, which match it too. */
+/**
+ * The nominal priority of our routing rule for the container network. It comes after our rules for probes, because
+ * probes are also addressed to that network.
+ */
 export const RULE_PRIORITY_NETWORK = 66;
 /**
  * Marks of our addresses on `lo`, because Linux 5.10 has no owner field for addresses. IPv4 addresses have a label;

@@ -57,7 +57,7 @@ export interface Probe {
   readonly kind: PathKind;
   /** The length of the IP packet for an MTU probe; null for a "short" probe, which has the minimum length. */
   readonly length: number | null;
-  /** Whether an agent probe goes along with the ping. The first reply counts. */
+  /** Whether a UDP probe to the peer's agent is sent along with the ping. The first reply to either counts. */
   readonly asksAgent: boolean;
 }
 
@@ -450,8 +450,8 @@ function isPressing({ setup, interval, sentMs }: ProbedPath): boolean {
 }
 
 /**
- * Whether pings fail on this path and on all its fallbacks. A fallback that pings verify is better than a
- * path that would be left whenever the peer's agent restarts.
+ * Whether to probe the peer's agent too: only if pings fail on this path and on all its fallbacks. A path that only the
+ * agent verifies is abandoned whenever that agent restarts, so a fallback that answers pings is better.
  */
 function needsAgent({ paths }: Peer, path: ProbedPath): boolean {
   const withFallbacks = paths.slice(paths.indexOf(path)).filter(({ setup }) => setup.possible);

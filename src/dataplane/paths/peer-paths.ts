@@ -1,8 +1,8 @@
 /**
- * The paths to all peers, for the data plane and for users. Route lookups say which paths are possible, and probes which
- * of them carry packets. This class turns leases into targets for the prober, and its results into text; paths are
- * selected in path-selection.ts. At its start it reads from the kernel which paths our routes take and their MTUs, so that a restart
- * changes none of them.
+ * The paths to all peers, for the data plane and for users. Route lookups say which paths are possible, and probes show
+ * which paths carry packets. This class turns leases into targets for the prober, and the prober's results into text;
+ * path-selection.ts selects the paths. At startup it reads the paths and MTUs of the existing routes from the kernel,
+ * so that an agent restart changes no route.
  */
 
 import { isDeepStrictEqual } from 'node:util';
@@ -238,8 +238,9 @@ export class PeerPaths implements AsyncDisposable {
   }
 
   /**
-   * Sets the paths of which this host's rules drop only the probes. While they are `filtered` too, they are unverified and
-   * not down, so that the peer's containers keep their names and connections.
+   * Sets the paths on which this host's firewall drops the probes, but not the containers' packets. While such a path
+   * is also in `filtered`, it counts as unverified instead of down, so that the peer's containers keep their names and
+   * connections.
    */
   setUnprobed(paths: ReadonlySet<PathId>): void {
     if (isDeepStrictEqual(paths, this.#unprobed)) return;
@@ -346,7 +347,7 @@ export class PeerPaths implements AsyncDisposable {
     return hasChanged;
   }
 
-  /** A peer's selection, without the verdict of lost probes that have never left this host. */
+  /** A peer's path selection, with `down` changed to `unproven` if this host's own firewall drops the probes. */
   #selectionOf(subnet: Cidr, { selection }: ProbedPeer): PathSelection {
     const { kind, state } = selection;
     if (kind === null || state !== 'down') return selection;

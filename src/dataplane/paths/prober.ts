@@ -1,8 +1,8 @@
 /**
  * Sends the probes that the path table asks for and tells it of the replies. It owns the sockets, the timer and the
  * clock; the table decides what a reply means. Probes are answered by the peer's kernel, not by its agent: containers
- * only need a host that forwards, and that must be testable while the agent is down. Where pings get no reply,
- * an agent probe goes along with each.
+ * only need a host that forwards, and that must be testable while the agent is down. Where pings get no reply, a UDP
+ * probe to the peer's agent (an "agent probe") is sent along with each ping.
  *
  * A reply counts if it comes from the peer that was probed and repeats identifier, sequence number, nonce and
  * length of the request; everything else is dropped. All sockets are read before the table learns that time has passed,
@@ -228,11 +228,11 @@ export class Prober implements Disposable {
   }
 
   /**
-   * Accepts an agent's reply. Its sender is not compared: an agent replies from its new subnet to a probe of
-   * its draining one.
+   * Accepts an agent's reply. The sender's address is not checked: while a peer changes subnets, its agent replies from
+   * the new subnet to a probe of the old one.
    */
   #onAgentReply({ sequence, nonce, length }: AgentProbe): void {
-    // If the ping has a reply too, that one counts.
+    // Read the ping replies first, so that the kernel's reply takes precedence over the agent's.
     this.#onReadable();
     const expected = this.#awaited.get(sequence);
     if (expected === undefined || !expected.nonce.equals(nonce) || length < expected.length) return;

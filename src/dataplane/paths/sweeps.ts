@@ -3,7 +3,7 @@
  * sweep over all peers makes a shortlist, which is enough for the next few sweeps. Pure.
  */
 
-/** The interval of the sweeps. A longer interval would let the budget's regular tokens overflow. */
+/** The interval of the sweeps. With a longer one, the rate limiter's token bucket would overflow and waste probes. */
 const SWEEP_MS = 500;
 /** With up to this many peers, every sweep visits all peers. With twice as many, every second sweep does, and so on. */
 const PEERS_PER_SWEEP = 512;
@@ -24,7 +24,10 @@ export class Sweeps<Peer> {
     this.#shortlist.delete(peer);
   }
 
-  /** Calls `findDue` for the `watched` peers, and for further peers if a sweep is due. It returns the most pressing probe first. */
+  /**
+   * Calls `findDue` for the `watched` peers, and for further peers if a sweep is due. `findDue` must return the most
+   * pressing probe first.
+   */
   visit<Due extends { readonly peer: Peer }>(
     all: ReadonlyMap<unknown, Peer>,
     watched: ReadonlySet<Peer>,

@@ -23,8 +23,8 @@ const DEFAULT_PORT = 8472;
 const VNI = 6473;
 
 /**
- * The transit address that one host has for a peer. Both slots are below TRANSIT_TABLES.count, and so have 12
- * bits.
+ * The transit address that one host has for a peer. A slot is a host's number; it is below TRANSIT_TABLES.count, and so
+ * has 12 bits.
  */
 export function transitAddress(ownerSlot: number, peerSlot: number): Ip {
   return ipAdd(cidrBase(TRANSIT_RANGE), ownerSlot * TRANSIT_TABLES.count + peerSlot);

@@ -95,7 +95,7 @@ export function isEntryPeer({ arriving }: TransitPeer): boolean {
   return arriving.length > 0;
 }
 
-/** The routing table for replies through an entry, and the packet mark that selects it. */
+/** The number of the routing table for replies through an entry host. It is also the packet mark for that table. */
 export function replyTable({ slot }: TransitPeer): number {
   return TRANSIT_TABLES.first + slot;
 }
@@ -153,8 +153,8 @@ function route(fields: Pick<Route, 'table' | 'dst' | 'via' | 'src'>): Route {
 }
 
 /**
- * The rules that send marked replies to the table of their source address. They come before the rule that a
- * target has for all packets from the tunnel.
+ * The rules that send marked replies to the table of their source address. They come before the rule of `replyRules`
+ * that sends all packets from the tunnel to the main table.
  */
 function sourceRules(sourceRoutes: readonly SourceRoute[]): readonly Rule[] {
   const tables = new Map(sourceRoutes.map(({ mark, table }) => [mark, table]));
@@ -178,7 +178,10 @@ function replyRules(entries: readonly TransitPeer[]): readonly Rule[] {
   ];
 }
 
-/** Keeps an entry's packets for its targets out of foreign tables, such as that of a rule "from SUBNET" with a client in it. */
+/**
+ * The rule that routes forwarded packets to their target hosts by the main table. Otherwise a foreign rule "from
+ * SUBNET" that matches the client's address would divert them.
+ */
 function targetRules(peers: readonly TransitPeer[]): readonly Rule[] {
   if (!peers.some(({ isTarget }) => isTarget)) return [];
   const selector = { family: 4, to: TRANSIT_RANGE, mark: 0, mask: 0 } as const;

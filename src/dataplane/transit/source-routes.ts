@@ -55,8 +55,8 @@ function isSourceRule(rule: ActualRule): boolean {
 }
 
 /**
- * Names the interfaces whose strict reverse path filter drops forwarded clients, because it ignores marks. The agent does
- * not change that, since it would apply to the marks of other programs too.
+ * Reports the interfaces whose strict reverse path filter drops forwarded clients, because it ignores packet marks. The
+ * agent does not set `src_valid_mark`, since that would apply to the marks of other programs too.
  */
 export async function filteredSourceProblems(
   routes: readonly SourceRoute[],
@@ -91,7 +91,7 @@ export class SourceRouteCache {
     this.#kernel = kernel;
   }
 
-  /** The source routes; empty on a host that is no entry. */
+  /** The source routes; empty on a host that forwards no ports. */
   get current(): readonly SourceRoute[] {
     return this.#isEntry ? this.#current : [];
   }
@@ -107,7 +107,7 @@ export class SourceRouteCache {
   async update(isEntry: boolean): Promise<void> {
     this.#isEntry = isEntry;
     if (!isEntry || !this.#isOutdated) return;
-    // Events during the read count for the next one.
+    // Set the flags before the read, so that an event during the read causes another.
     this.#isOutdated = false;
     this.#hasSourceRules = true;
     try {

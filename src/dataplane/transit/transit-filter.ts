@@ -1,4 +1,7 @@
-/** Keeps the table of the transit tunnel up to date. VXLAN accepts any sender, so the device exists only behind that table. */
+/**
+ * Keeps the nftables table of the tunnel for forwarded ports up to date. VXLAN accepts any sender, so the tunnel's
+ * device may exist only while that table filters its packets.
+ */
 
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';

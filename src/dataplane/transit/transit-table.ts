@@ -1,6 +1,7 @@
 /**
- * Describes the nftables table of the transit tunnel. It admits only forwarded ports from their entries, keeps the client's
- * address, and sends replies back through the entry. docs/internals/ports.md gives the reason for each rule. Pure.
+ * Describes the nftables table of the transit tunnel. It admits a forwarded port only from the hosts that forward it
+ * (its entries), keeps the client's address, and sends replies back through the entry. docs/internals/ports.md gives
+ * the reason for each rule. Pure.
  */
 
 import { numbersText } from '../../config/ports.ts';
@@ -101,7 +102,7 @@ function outerChains({ vxlan, peers }: TransitRules): readonly Chain[] {
       clearMark(MARKS.transitChecked),
     ]),
     baseChain('tsf-outer-forward', FORWARD.transitForgeries, [`${toPeer} drop`]),
-    // Before the table of named networks gives the packets of users the same mark.
+    // This chain runs before the table of named networks, which gives local users' packets the same mark.
     baseChain('tsf-outer-output', OUTPUT.transitUsers, [
       `${toPeer} meta mark != ${hex(MARKS.transitDeparture.value)} drop`,
     ]),
@@ -127,7 +128,7 @@ function inboundChains(entries: readonly TransitPeer[]): readonly Chain[] {
       `iifname ${DEVICE} goto tsf-arrivals`,
       `ip daddr ${TRANSIT_RANGE} iif != "lo" drop`,
     ]),
-    // What Docker's NAT has not taken would reach a program of this host.
+    // Reject connections that Docker's NAT has not sent to a container: they would reach a program of this host.
     baseChain('tsf-input', INPUT.transitRefusal, [`iifname ${DEVICE} ct direction original goto tsf-refuse`]),
   ];
 }
@@ -139,7 +140,7 @@ function sourceChain({ address, network, bridges, uplinks }: TransitRules): Chai
   const ambiguous = [`ip saddr ${network}`, 'ip saddr @tsf-targets', ...fromContainers];
   return baseChain('tsf-sources', POSTROUTING.transitNat, [
     `oifname != ${DEVICE} accept`,
-    // Also without NAT, because `why` connects straight to each target host.
+    // This rule does not require DNAT, because `tsflannel why` connects straight to each target host.
     `fib saddr type local ip saddr != ${TRANSIT_RANGE} snat to ${address}`,
     ...ambiguous.map((match) => `ct status dnat ${match} snat to ${address}`),
     // Only the first NAT counts, so this one keeps another program from masquerading.
@@ -148,8 +149,9 @@ function sourceChain({ address, network, bridges, uplinks }: TransitRules): Chai
 }
 
 /**
- * Marks the connections that come in by the interface of an address with its own routing table. One that another program
- * has marked stays with that program's rules. The client's packets get the mark too, for a strict reverse path filter.
+ * Marks the connections that come in by the interface of an address with its own routing table. A connection that
+ * another program has marked is left to that program's rules. The client's packets get the mark too, for a strict
+ * reverse path filter.
  */
 function sourceRouteRules({ sourceRoutes, network }: TransitRules): readonly string[] {
   const flag = hex(CONNECTION_MARKS.sourceRouted.value);

@@ -1,6 +1,6 @@
 /**
  * The addresses of relays. Each host has a relay port, and a member forwards the WireGuard packets that arrive at that
- * port of its base address to that host. So "B through R" is the endpoint `R.base:port(B)`. Pure.
+ * port of its base address to that host. So host B is reached through relay R at the endpoint `R.base:port(B)`. Pure.
  */
 import { type Lease, type LeaseSnapshot, leaseKey } from '../../cluster/state/leases/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
@@ -36,7 +36,10 @@ export function isTranslated({ attributes }: Lease): boolean {
   return behindNat === true || (interfaceIp !== null && interfaceIp !== publicIp);
 }
 
-/** True if the holder of a lease offers to relay. Only a probe shows that it does: an older version has no such rules. */
+/**
+ * True if the holder of a lease offers to relay. Only a probe shows that it really relays, because older versions have
+ * no relay rules.
+ */
 export function offersRelay({ state, attributes }: Lease): boolean {
   return state === 'active' && attributes.wireguard !== undefined && attributes.noRelay !== true;
 }

@@ -41,8 +41,8 @@ import { separated, usesHostNetwork } from './separation.ts';
 /** The most failed lookups for which a similar name is searched. Each search visits all containers. */
 const SEARCHES_MAX = 10;
 /**
- * How long after an address has changed owners an established connection to it still names the former owner.
- * Most such connections are meant for the present owner.
+ * For how long after an address has changed owners an established connection to it is reported as meant for the former
+ * owner. The time is limited because most such connections are meant for the present owner.
  */
 const HANDOVER_MS = 3_600_000;
 
@@ -84,7 +84,8 @@ export class ContainerIndex {
     const found = new Set(exact.length > 0 ? exact : readings.flatMap((each) => this.#holdersOf(each)));
     const listed = nameAfterTasks(normaliseName(text));
     if (found.size === 0 && listed !== null) return this.find(listed, client).filter(isOnNamedNetwork);
-    // On a named network, a stopped container leaves its name to a running one of any project.
+    // Prefer the client's own project, except a stopped container on a named network: DNS then resolves its name to a
+    // running container of any project.
     const nearness = (one: Container): number => {
       const kind = client && commonNetwork(one, client)?.kind;
       const hasClaim = one.project === client?.project && (kind !== 'named' || one.state !== 'stopped');
@@ -104,7 +105,10 @@ export class ContainerIndex {
     return withoutReplaced(holders.filter((holder) => canMean(scope, holder, name)));
   }
 
-  /** The container that a failed lookup was for. Another project's container counts only if its state explains the failure. */
+  /**
+   * The container that a failed DNS lookup was meant for. Another project's container counts only if its state explains
+   * the failure.
+   */
   missedBy(sender: Container, name: string): Container | undefined {
     const client = this.networkOwnerOf(sender);
     return this.meantBy(client, name).find(
@@ -278,7 +282,9 @@ export class ContainerIndex {
     return cause('container-stopped', text, `Start Docker or Podman on ${node.name}.`);
   }
 
-  /** The conclusion if a name has led to these addresses, and a container without that name has one now. */
+  /**
+   * The conclusion if a name resolved to these addresses, and one of them now belongs to a container with another name.
+   */
   misdirection(name: string, addresses: readonly Ip[]): Conclusion | null {
     const meant = this.find(name);
     if (meant.length === 0) return null;
@@ -299,7 +305,10 @@ export class ContainerIndex {
     return fault ? { ...none, text: `${none.text} ${fault.text}`, fix: fault.fix } : none;
   }
 
-  /** Whether several projects on one network of the client use the name of a Compose service as their label. */
+  /**
+   * Whether several projects on one network of the client declare a replicated service under the same name, which is
+   * also the name of a Compose service.
+   */
   #isContested(name: string, client: Container): boolean {
     const running = this.find(name).filter(
       ({ replicaOf, state }) => replicaOf === name && state === 'running',
@@ -338,7 +347,10 @@ function formerOwnerText({ address, container, untilMs }: FormerOwner): string {
   return `${address} belonged to ${container.name} until ${duration(Date.now() - untilMs)} ago.`;
 }
 
-/** Running containers come first, then those that went with their host, and then those that ended last. */
+/**
+ * Running containers come first, then those whose host or runtime became unavailable, then the rest, most recently
+ * ended first.
+ */
 function byRecency(a: Container, b: Container): number {
   return endOf(b) - endOf(a);
 }

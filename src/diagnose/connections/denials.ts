@@ -1,4 +1,4 @@
-/** Joins the denials of all hosts, and relates them to connections. Pure. */
+/** Merges all hosts' reports of packets that a network policy denied, and relates them to connections. Pure. */
 
 import {
   type Connection,
@@ -14,8 +14,8 @@ import { identityName } from '../../services/catalog/permissions.ts';
 import type { ContainerIndex } from './container-index.ts';
 
 /**
- * Merges equal denials, the latest first. In an audit the hosts of both ends count the same packets, so the
- * higher count is given.
+ * Merges equal denials, the latest first. If a policy only audits, the client's and the server's host count the same
+ * packets, so the higher count is taken instead of the sum.
  */
 export function mergeDenials(reported: readonly Denial[]): readonly Denial[] {
   const latestFirst = reported.toSorted((a, b) => a.ageSeconds - b.ageSeconds);
@@ -49,8 +49,8 @@ export function deniedConnections(denials: readonly Denial[], index: ContainerIn
 }
 
 /**
- * Leaves out the established connections that are denied by now. A restriction ends them, but conntrack goes on listing them.
- * The names are compared too, because a denial outlasts its addresses.
+ * Leaves out the established connections that are denied by now. The firewall drops their packets, but conntrack still
+ * lists them. Names are compared too, because a denial's addresses may belong to other containers by now.
  */
 export function withoutEnded(
   connections: readonly Connection[],

@@ -43,7 +43,7 @@ export function explainEgress(
   if (outcome !== 'dropped' || from === null || to === null) return null;
   const limited = networks.filter((network) => network.egress === 'internet' && !isRemoved(network));
   const denial = denials.find((each) => each.from === from && each.to === to && each.port === port);
-  // An exception would not help, so the missing common network is the cause.
+  // The destination is a container, so the cause is the lack of a common network. An egress exception would not help.
   if (denial?.toContainer) return null;
   const denying = limited.find(({ name }) => name === denial?.network);
   if (denial && denying) return egressCause(denying, { project: denial.project, to, port });

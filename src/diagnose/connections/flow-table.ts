@@ -107,7 +107,8 @@ export class FlowTable {
 
   get flows(): readonly Flow[] {
     const { established, 'no-reply': unreplied, refused, dropped } = this.#flows;
-    // Where other datagrams got a reply, one without is under way or was lost by chance.
+    // Leave out unanswered UDP and ICMP if the same flow also got replies: the reply is under way, or was lost by
+    // chance.
     const failed = [...unreplied].filter(
       ([key, { protocol }]) => protocol === 'tcp' || !established.has(key),
     );
@@ -127,7 +128,7 @@ export class FlowTable {
   ): void {
     const [client, server] = [this.#end(original.src), this.#end(reply.src)];
     if (server.kind === 'broadcast' || client.kind === 'broadcast') return;
-    // Leaves out the probes of paths and of `why`.
+    // Leave out tsflannel's own probes: those that test the paths between hosts, and those of `tsflannel why`.
     if (protocol === 'icmp' && client.kind === 'host') return;
     const mayProbe = protocol === 'udp' ? client.kind === 'host' : client.kind !== 'external';
     if (mayProbe && isProbePort(original.srcPort)) return;

@@ -9,7 +9,9 @@ import { groupBy } from '../../lib/collections/group-by.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { isPermitted } from '../../services/catalog/permissions.ts';
 
-/** The time of an attempt follows from its age in whole seconds, and from a report that takes a while. */
+/**
+ * The uncertainty of an attempt's time, which is computed from an age in whole seconds in a report that arrives late.
+ */
 const ATTEMPT_ERROR_MS = 2_000;
 
 export interface FormerOwner {
@@ -48,8 +50,8 @@ export class FormerOwners {
   }
 
   /**
-   * Removes `missingEntry` from a denial if a former owner of the address would have accepted the connection.
-   * Adding that entry would open another application to the client.
+   * Removes the suggested allow-list entry (`missingEntry`) from a denial if a former owner of the address would have
+   * accepted the connection. Adding that entry would open another application to the client.
    */
   reconsider(denial: Denial, nowMs: number): Denial {
     const { from, to, server, protocol, port, ageSeconds } = denial;
@@ -69,7 +71,7 @@ export class FormerOwners {
 
 /** The earliest time at which a client can have resolved the address of an attempt. */
 function earliestLookup({ startedAt, endedAt }: Container, attemptMs: number): number {
-  // Older agents report no start, and then no restart could clear the suspicion.
+  // Older agents report no start time. Assume no stale lookup, or the warning would outlast the client's restart.
   if (startedAt === undefined) return Number.POSITIVE_INFINITY;
   const startedMs = Date.parse(startedAt);
   const endedMs = Date.parse(endedAt ?? '');

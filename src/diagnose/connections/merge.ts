@@ -1,9 +1,9 @@
 /**
  * Joins the flows of all hosts into connections between containers, hosts and external addresses. Pure.
  *
- * Both hosts of a connection see it. The client's host counts, because only it sees the client before masquerading, and
- * attempts that never arrive. The server's host adds which container is behind a published port, and the connections that the
- * client's host has not reported.
+ * Both hosts of a connection see it. The report of the client's host takes precedence, because only it sees the client
+ * before masquerading, and attempts that never arrive. The server's host adds which container is behind a published
+ * port, and the connections that the client's host has not reported.
  */
 import { type Connection, type ConnectionEnd, OUTCOMES } from '../../api/applications.ts';
 import { endName } from '../../api/connections.ts';
@@ -42,7 +42,7 @@ export function mergeFlows(
     if (connection.client.kind === 'container' || server.kind === 'container')
       add(merged, { ...connection, server, port, publishedPort });
   }
-  // What the server's host drops is without a reply for the client's host.
+  // A connection that the server's host drops appears as `no-reply` on the client's host. List only the drop.
   const isExplained = (one: Connection): boolean =>
     one.outcome === 'no-reply' && merged.has(keyOf({ ...one, outcome: 'dropped' }));
   return [...merged.values()].filter((one) => !isExplained(one));
@@ -104,7 +104,8 @@ function resolveFlow(
   const target = `${published === null ? wireName(server) : reporter} ${protocol} ${publishedPort ?? port}`;
   if (flow.localClient === null)
     return { connection, leavesAs: [], arrivesAs: `${wireName(client)} ${target}` };
-  // With any other address, a host could hide the external clients that the server's host reports.
+  // Match by the client's address only if the reporting host owns it. Otherwise a host could claim an external client's
+  // address, and so hide that client's flow in the server's report.
   const isLeased = client.address !== null && book.locate(client.address).nodeId === reporter;
   const sources = flow.localServer === null ? [...(isLeased ? [wireName(client)] : []), reporter] : [];
   return { connection, leavesAs: sources.map((source) => `${source} ${target}`), arrivesAs: null };

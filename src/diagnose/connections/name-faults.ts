@@ -61,8 +61,9 @@ export function unknownName(name: string, context: NameContext): Conclusion {
 }
 
 /**
- * The conclusion if only the networks set a holder apart from the client's application; null otherwise. Joining
- * could connect two applications, and starting the service could duplicate a database, so it advises neither.
+ * The conclusion if a container of the client's project has the name, but is on other named networks; null otherwise.
+ * It advises neither joining the networks, which could connect two applications, nor starting the service again, which
+ * could duplicate a database.
  */
 function heldOnOtherNetwork(
   name: string,
@@ -148,8 +149,8 @@ export function missingName(
 }
 
 /**
- * The conclusion for a sidecar, which has no name of its own. It advises the owner's service name, or the
- * owner's container name if another project among `all` has such a service too.
+ * The conclusion for a sidecar, which has no name of its own. It advises the service name of `owner`, whose network the
+ * sidecar uses, or the container name if another project among `all` has such a service too.
  */
 export function namelessSidecar(sidecar: Container, owner: Container, all: readonly Container[]): Conclusion {
   const isAmbiguous = all.some(

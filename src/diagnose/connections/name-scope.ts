@@ -1,6 +1,6 @@
 /**
- * Decides which holders of a name a client can mean. Many applications have a `db`, and advice that takes the wrong
- * `db` connects two applications. Pure.
+ * Decides which of the containers with a given name (its "holders") a client can mean. Many applications have a `db`,
+ * and advice that takes the wrong `db` connects two applications. Pure.
  */
 import type { Container, ContainerNetwork } from '../../api/applications.ts';
 import { nameAfterTasks, parseName, splitName } from '../../services/catalog/name-grammar.ts';
@@ -31,7 +31,8 @@ export function isOnNamedNetwork({ networks }: Container): boolean {
 
 /**
  * Builds the scope from the containers with the client's project name. Compose takes that name from the directory, so
- * staging and production may share it. A copy of the client's service on other named networks marks such a deployment.
+ * staging and production may share it. If the client's service also runs on separate named networks, the containers
+ * there count as another deployment and are left out.
  */
 export function scopeOf(client: Container, project: readonly Container[]): NameScope {
   if (!isOnNamedNetwork(client) || client.service === null) return { client, members: project };

@@ -35,8 +35,8 @@ export function separated(client: Container, server: Container, all: readonly Co
 }
 
 /**
- * The conclusion of `why` for a container that no other host can reach, and the advice of `status`. Its `clients` are
- * meant to talk to it, and the other containers of its project may be.
+ * The conclusion of `why` for a container that no other host can reach, and the advice of `status`. `clients` are known
+ * to need the container; the other containers of its project may need it.
  */
 export function outsideCluster(
   server: Container,
@@ -84,9 +84,9 @@ function placeOf(container: Container): string {
 }
 
 /**
- * The advice if the project of one end was started on that end's host without its placement; otherwise null.
- * Connecting even a client is unsafe then, because a change of compose.yaml and `up` would connect the second
- * database too.
+ * The advice if either container's project was started on its host without compose.spread.yaml, which assigns services
+ * to hosts; otherwise null. That host may then run a second copy of the database, and editing compose.yaml to connect
+ * the client would connect that copy too.
  */
 export function placementAdvice(ends: readonly Container[], all: readonly Container[]): string | null {
   // Older agents report only `placedOn`.
@@ -101,8 +101,8 @@ function isOfSameStart(one: Container, other: Container): boolean {
 }
 
 /**
- * A warning if the plan would put a second copy of a service on the network; else null. In a project that is
- * placed by hand, nothing tells a replica from a second database.
+ * A warning if the plan would put a second copy of a service on the network; else null. Unless `tsflannel spread` has
+ * assigned the services to hosts, a replica cannot be told from an accidental second database.
  */
 function secondCopyWarning(
   { network, joining, replacesDefault }: Plan,

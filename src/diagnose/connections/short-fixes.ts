@@ -9,8 +9,8 @@ import { DEFAULT_BRIDGE, NETWORK_NAME } from '../../runtime/names.ts';
 import { areRelatives, hasNetworkMode, isOnShared } from './joining.ts';
 
 /**
- * Puts a one-line fix, if one applies, before the general `steps`, which remain where they have an advantage.
- * `all` are the containers of all hosts. Without `isClientKnown`, the client only stands for the containers
+ * Puts a one-line fix, if one applies, before the general `steps`, which are kept as an alternative if the fix has a
+ * drawback. `all` are the containers of all hosts. Without `isClientKnown`, the client only stands for the containers
  * of its network.
  */
 export function withShortFix(
@@ -51,7 +51,7 @@ function sharedNetworkFix({ name, node }: Container, all: readonly Container[]):
 
 /** Whether two services of one project run on different hosts, each on that host's own networks. */
 function isSplitByHand(client: Container, server: Container): boolean {
-  // A named network would not keep the limit of a confined project.
+  // Leave out projects with restricted egress: the named network that `spread` creates would lift the restriction.
   const isPlain = (one: Container): boolean =>
     one.networks.length > 0 &&
     !hasNetworkMode(one) &&

@@ -291,8 +291,8 @@ export function examine(record: HostRecord): readonly CheckResult[] {
   });
   const everything = results.flatMap(({ findings }) => findings);
   const isMarked = record.agent.state === 'stopped' && record.agent.mark !== undefined;
-  // No agent starts on a host that is marked for recovery, so its recovery advice replaces all advice that relies on
-  // one, here or on a peer.
+  // No agent starts on a host that is marked for recovery. So the advice on how to recover replaces every fix that
+  // needs a running agent, here or on a peer.
   const explain = (finding: Problem): readonly Problem[] =>
     isMarked && fixNeedsAgent(finding)
       ? [{ ...finding, explainedBy: 'agent-not-running' }]

@@ -33,7 +33,10 @@ import { type HostRecord, isInCluster, isUnknown, type KernelRecord } from './ho
 /** The parts of a host record that `render` needs. */
 type RenderInput = Pick<HostRecord, 'snapshot' | 'membership' | 'interface' | 'options'>;
 
-/** Calls `render`; null without a lease. Only an agent knows all inputs of the result's firewall rules. */
+/**
+ * Calls `render`; null without a lease. The result's firewall rules are incomplete, because only an agent knows all
+ * their inputs.
+ */
 function renderFor(
   { snapshot, options }: RenderInput,
   host: HostInterface,
@@ -136,7 +139,8 @@ export function expectedKernel(record: HostRecord): ExpectedKernel | Skipped {
   const { host } = record.interface.value;
   const { links, routes } = kernel.value.state;
   const networks = snapshot.networks?.list ?? [];
-  // A named network with neither a bridge nor routes may have a conflict here, which the agent reports.
+  // Expect no routes for a named network with neither a bridge nor routes: its range may conflict with this host's,
+  // which the agent reports.
   const inUse = [
     ...routedNetworks(networks, routes),
     ...networks.filter((network) => links.some(({ name }) => name === bridgeOf(network))),

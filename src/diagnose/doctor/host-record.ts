@@ -61,7 +61,10 @@ export interface HostRecord {
   readonly isSnap?: true;
   /** The `--bip` that Docker's configuration gives it at its next start; left out if none was found. */
   readonly bip?: ConfiguredBip;
-  /** The problems of Docker's socket and next start; left out if there are none. The files themselves may hold secrets. */
+  /**
+   * The problems of Docker's socket and next start; left out if there are none. Docker's files are not recorded: they
+   * may hold secrets.
+   */
   readonly dockerStart?: readonly Problem[];
   /** What the agents of other hosts answered over TCP. */
   readonly contacts: readonly Contact[];
@@ -171,7 +174,7 @@ export interface KernelRecord {
   readonly used: readonly { readonly dst: Cidr; readonly route: ActualRoute | null }[];
   /** The interfaces that lead to the internet. */
   readonly exits?: readonly string[];
-  /** The MTUs of the ports of each bridge that may have the lease, or belongs to a named network. */
+  /** The MTUs of the ports of each bridge that may have this host's subnet, or belongs to a named network. */
   readonly ports: readonly { readonly bridge: string; readonly name: string; readonly mtu: number }[];
   /** Whether checksum offload is on for each vxlan device; null if the kernel does not say. */
   readonly checksumOffload: readonly { readonly device: string; readonly on: boolean | null }[];
@@ -192,7 +195,10 @@ export interface IptablesRecord {
   readonly family: Family;
   /** What the host lacks of iptables; null if nothing. */
   readonly lacks?: 'program' | 'modules' | 'table' | null;
-  /** Whether the agent has turned forwarding on, so that the host needs the routing filter. */
+  /**
+   * Whether the agent has turned forwarding on, so that the host needs the rules that keep it from routing between its
+   * LANs.
+   */
   readonly needsRoutingFilter?: boolean;
   readonly filter: Readonly<Record<string, IptablesChain>>;
   readonly raw: Readonly<Record<string, IptablesChain>>;

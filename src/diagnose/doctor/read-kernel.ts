@@ -150,7 +150,9 @@ export async function readFirewall(runDir: string): Promise<Part<FirewallRecord>
   }
 }
 
-/** The families in which the agent has turned forwarding on. The agent itself reports a damaged record. */
+/**
+ * The families in which the agent has turned forwarding on. Empty if found.json is damaged, which the agent reports.
+ */
 async function readTurnedOn(runDir: string): Promise<readonly Family[]> {
   const found = await new Records(join(runDir, 'found.json'), procSysctls).readFound().catch(() => null);
   return FAMILIES.filter((family) => found !== null && FORWARDING[family] in found.sysctls);
@@ -160,7 +162,7 @@ function iptablesRecord(family: Family, ruleset: Ruleset, turnedOn: readonly Fam
   const { iptables: variants, lacks } = ruleset;
   const used = usedVariant(variants, (tables) => tables.get('filter') ?? NO_CHAINS);
   const [filter = NO_CHAINS, raw = NO_CHAINS] = [used?.get('filter'), used?.get('raw')];
-  // The default variant is listed twice, once under its own name.
+  // Compare by content, because the default iptables variant is read twice: also as iptables-nft or iptables-legacy.
   const isRecorded = (chains: ChainTable): boolean =>
     [filter, raw].some((one) => isDeepStrictEqual(one, chains));
   const others = variants

@@ -74,7 +74,7 @@ function missingPart(container: Container, lost: readonly Use[]): MissingPart {
   };
 }
 
-/** What the hosts that stay in service have in place of a drained container. */
+/** Finds the replicas on other hosts that can take over from a container of the drained host. */
 class Replicas {
   readonly #facts: DrainFacts;
   /** The names of only those containers that can take over. */
@@ -99,7 +99,8 @@ class Replicas {
   usesOf(container: Container): readonly Use[] {
     const owner = this.#ownerOf(container);
     const byName = owner.networks.flatMap((network) => this.#usesOn(network, owner));
-    // A sidecar responds under the names of its owner, whose replicas may lack such a sidecar.
+    // A sidecar is reached by the names of the container whose network it shares. That container's replicas replace the
+    // sidecar only if they have such a sidecar too.
     const followsOwner = owner === container || this.#runsBesideReplica(container);
     return [
       ...byName.map((use) => (followsOwner ? use : { ...use, isTakenOver: false })),

@@ -1,4 +1,7 @@
-/** What `down` and `leave` cut beside the traffic between this host's containers and those of other hosts. Pure. */
+/**
+ * Describes what `tsflannel down` and `leave` interrupt, in addition to the traffic between this host's containers and
+ * those of other hosts. Pure.
+ */
 import type { Container } from '../../api/applications.ts';
 import { addressesOf } from '../../api/connections.ts';
 import type { RaftStatus } from '../../api/status.ts';
@@ -22,7 +25,7 @@ export interface TeardownFacts {
   readonly networks: readonly NamedNetwork[];
   /** The ids of the networks that have services. */
   readonly withServices: readonly string[];
-  /** The ports of which this host is an entry or a target. */
+  /** The ports that are forwarded from or to this host. */
   readonly forwardedPorts: readonly string[];
 }
 

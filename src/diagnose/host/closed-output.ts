@@ -27,7 +27,7 @@ export interface Way {
   readonly src: Ip;
   readonly dst: Ip;
   readonly out: string;
-  /** The destinations that an accept should name; null if the peer's address may change. */
+  /** The destinations for the accept rule that the advice suggests; null if the peer's address may change. */
   readonly range: Cidr | null;
 }
 
@@ -50,7 +50,10 @@ export interface DropsToPeer {
   readonly agent: Drops;
 }
 
-/** The drops of a path's probes; none if pings can leave, or agent probes can and `hasAgentProbes` is set. */
+/**
+ * The rules that drop a path's probes. Empty if pings can leave, or if `hasAgentProbes` is set and the UDP probes to
+ * the peer's agent can leave.
+ */
 export function probeDrops(
   rules: RulesByFamily,
   way: Way,
@@ -99,7 +102,10 @@ export function agentDrops(rules: RulesByFamily, way: Way, port: number): Drops 
   return [tcp, udp].flatMap((packet) => certainDrops(rules, 'agent', packet, { to: way.range, port }));
 }
 
-/** The drop of the probes on a path that containers can still use; null if there is none, or if it has other faults. */
+/**
+ * The rule that drops a path's probes while containers can still use the path; null if there is none, or the tunnel is
+ * blocked too.
+ */
 export function onlyProbesDrop(path: PathDrops | undefined): OutgoingDrop | null {
   const isOpen = path !== undefined && path.tunnel.length === 0 && !path.isTunnelPortClosed;
   return isOpen ? (path.probes[0] ?? null) : null;

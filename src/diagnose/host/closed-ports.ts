@@ -12,7 +12,7 @@ import { type Family, type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
 import type { InboundTraffic, Sender } from './inbound-traffic.ts';
 import { namedSources, obstacleOf } from './obstacles.ts';
 
-/** The port of the discard service, which nobody opens by name. */
+/** The port of the discard service, for which no firewall is expected to have a rule of its own. */
 const UNUSED_PORT = 9;
 const NAMED_SOURCES_MAX = 64;
 
@@ -127,7 +127,10 @@ function certainDrops(rules: Ruleset, packet: Packet): readonly Drop[] {
   return [...groupBy(drops, ({ rule }) => rule).values()].map(([first]) => first);
 }
 
-/** Whether a rule drops whatever was not accepted before. One that names the port or the sender is no oversight. */
+/**
+ * Whether a rule drops whatever was not accepted before. A drop that names the port or the sender is deliberate, and so
+ * is not reported.
+ */
 function dropsByDefault(rules: Ruleset, rule: string, packet: Packet): boolean {
   const unrelated = { ...packet, src: EXTERNAL_HOST[ipFamily(packet.dst)], port: UNUSED_PORT };
   return certainDrops(rules, unrelated).some((drop) => drop.rule === rule);

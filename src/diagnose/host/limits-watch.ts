@@ -1,6 +1,6 @@
 /**
- * Watches two limits that fail silently: the conntrack table, and systemd's descriptor store. systemd never
- * acknowledges a descriptor, so its count is queried once after each change.
+ * Watches two limits that fail silently: the conntrack table, and systemd's descriptor store. systemd does not confirm
+ * that it has stored a descriptor, so the store's count is queried after each change.
  */
 
 import type { Problem } from '../../api/status.ts';
@@ -47,7 +47,7 @@ export class LimitsWatch extends PeriodicCheck {
     const { offered } = descriptorStore;
     const store = offered === 0 ? null : await queryStore(signal);
     const domain = store === null ? null : await readEnforcedDomain();
-    // The counts are of different moments, and another check is due.
+    // The store changed during the query, so the counts cannot be compared. Keep the last result until the next check.
     if (this.#hasStoreChanged) return super.problems;
     return store === null ? [] : storeProblems(store, offered, domain);
   }

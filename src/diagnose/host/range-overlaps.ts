@@ -1,4 +1,7 @@
-/** Finds what a host uses or reaches within the cluster's ranges, where tsflannel's routes hide it. Pure. */
+/**
+ * Finds networks, DNS servers and connections of this host that lie within the cluster's address ranges, where
+ * tsflannel's routes make them unreachable. Pure.
+ */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/leases/lease.ts';

@@ -1,4 +1,6 @@
-/** Which service addresses and forwarded ports of this host a strict firewalld rejects. Pure. */
+/**
+ * Finds the service addresses and forwarded ports of this host that firewalld rejects under `StrictForwardPorts`. Pure.
+ */
 
 import { problem } from '../../api/problems/catalogue.ts';
 import { cause } from '../../api/problems/conclusions.ts';
@@ -75,8 +77,9 @@ function natPorts(port: ForwardedPort, nodeId: NodeId): readonly PortRange[] {
 }
 
 /**
- * The problem of service addresses that firewalld rejects. Only the administrator knows the ports of services, so a
- * forward port for a pool's unused address is taken as proof that they are all permitted.
+ * The problem of service addresses that firewalld rejects. Only the administrator knows the ports of services, so the
+ * advice is to add a firewalld forward port to an unused service address for each. If one such rule exists, all ports
+ * are taken to be permitted.
  */
 function serviceProblems(
   hook: StrictHook | null,

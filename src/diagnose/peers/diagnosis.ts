@@ -155,8 +155,8 @@ function hostFault(outage: Outage, evidence: PeerEvidence): PeerFault | null {
 }
 
 /**
- * Whether agent probes leave both hosts, and would be seen ahead of their firewalls. Only then does the lack
- * of replies show that packets are lost between the hosts: a ping can be suppressed in too many ways.
+ * Whether both agents can send UDP probes to each other, and would receive them ahead of their firewalls. Only then
+ * does the lack of replies show that packets are lost between the hosts: a ping can be suppressed in too many ways.
  */
 function haveAgentsProbed({ here, there }: PeerEvidence): boolean {
   return here.view?.hasAgentProbes === true && there.view?.hasAgentProbes === true;
@@ -228,7 +228,7 @@ function natFault(outage: Outage, evidence: PeerEvidence): PeerFault | null {
     return haveAgentsProbed(evidence)
       ? { kind: isOpen ? 'outgoing-udp-blocked' : 'public-port-closed', ...pair }
       : null;
-  // Without a relay there is often no way to ask the peer, and none is needed to tell that a relay is missing.
+  // Report a missing relay even if the peer did not respond: without a relay, the peer often cannot be queried at all.
   const hasRelay = relays.some(({ state }) => state === 'up');
   return isPeerUp || !hasRelay ? { kind: 'no-relay', ...pair, candidates: relays } : null;
 }

@@ -21,12 +21,18 @@ export function peerProblems(agent: AgentState): readonly Problem[] {
   ];
 }
 
-/** Whether a fault of this host may stand for unexamined peers. Its rules for outgoing packets are checked by peer. */
+/**
+ * Whether a fault of this host may also explain the outages of peers that were not examined. A drop of outgoing packets
+ * does not, because those rules are checked for each peer.
+ */
 function mayHitOtherPeers(fault: PeerFault): boolean {
   return !('peer' in fault || 'drops' in fault || 'isOutgoing' in fault);
 }
 
-/** Whether a fault cuts containers off. A firewall that only keeps this host's probes in is an advisory problem of its own. */
+/**
+ * Whether a fault cuts containers off. A firewall that drops only this host's outgoing probes does not, and gets a
+ * separate warning.
+ */
 function isOutage(fault: PeerFault | null): fault is PeerFault {
   return fault !== null && !(fault.kind === 'probe-rule' && fault.isOutgoing);
 }
@@ -44,8 +50,8 @@ function missingRoutes(peers: readonly AgentPeerState[]): readonly Problem[] {
 }
 
 /**
- * The problem of a drained peer that is unavailable. It may be off; if it runs and has no path, it reports
- * that itself.
+ * The problem of a drained peer that is unavailable. It is reported as maintenance, not as an outage: the peer may be
+ * switched off, and if it is running, its own agent reports the failed paths.
  */
 function maintenance({ raft }: AgentState, peer: AgentPeerState): Problem | null {
   const { id, name, fault, isLearnerMissing } = peer;
@@ -56,8 +62,8 @@ function maintenance({ raft }: AgentState, peer: AgentPeerState): Problem | null
 }
 
 /**
- * The problem of a peer that is unreachable, or whose agent is. `ownFault` is a fault that was found on this
- * host. It also stands for the peers that were not examined.
+ * The problem of a peer that is unreachable, or whose agent is. `ownFault` is a fault that was found on this host. It
+ * is also given as the cause for the peers that were not examined.
  */
 function reachability(peer: AgentPeerState, ownFault: PeerFault | null): Problem | null {
   const { name, fault } = peer;

@@ -23,8 +23,8 @@ export function bypassesOf(topology: Topology, network: NetworkWithSlice): reado
 }
 
 /**
- * The ways by which a container reaches the LAN or the host despite `--egress`. In an audit, the ways that
- * would stay open.
+ * The ways by which a container reaches the LAN or the host despite `--egress`. If the limit is only audited, the ways
+ * that would stay open once it is enforced.
  */
 function waysOut(
   topology: Topology,
@@ -60,7 +60,7 @@ function waysIn(
   container: EngineContainer,
   network: NetworkWithSlice,
 ): readonly Bypass[] {
-  // To a policy, a sidecar is its owner.
+  // Skip a sidecar: policies treat it as the container whose network namespace it shares.
   if (container.networkOwner !== null) return [];
   const ways = topology
     .endpointsOf(container)

@@ -60,8 +60,8 @@ export function nameClashes(
 }
 
 /**
- * The clash that a name causes for the client at `endpoint`; null if there is none. `holders` have the name
- * on the network, on any host.
+ * The clash that a name causes for the client at `endpoint`; null if there is none. `holders` are the containers that
+ * have the name on the network, on any host.
  */
 function clashFor(
   topology: Topology,
@@ -103,8 +103,8 @@ function holdersAt(endpoint: Endpoint): readonly Holder[] {
 }
 
 /**
- * The names and identities of other hosts' containers on a network. Empty without a policy, because only then
- * do hosts share identities.
+ * The names and identities of other hosts' containers on a network. Empty without a policy, because hosts exchange
+ * their containers' identities only for networks with a policy.
  */
 function remoteHolders(network: NetworkWithSlice, hosts: readonly CatalogHost[]): readonly Holder[] {
   if (!hasPolicy(network)) return [];

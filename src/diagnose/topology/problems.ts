@@ -1,4 +1,4 @@
-/** The warnings of `status` that follow from the further networks of this host's containers. Pure. */
+/** The warnings of `status` about containers of this host that are on several networks. Pure. */
 
 import { isWayOut } from '../../api/bypasses.ts';
 import type { Bypass } from '../../api/networks.ts';
@@ -40,8 +40,8 @@ function egressProblems(bypasses: readonly Bypass[]): readonly Problem[] {
 }
 
 /**
- * The warning about `allow-from` labels that neighbours on a local network get past. The policy itself
- * reports the cluster's networks.
+ * The warning about `allow-from` labels that neighbours on a local network get past. The policy feature reports such
+ * bypasses on the cluster's networks.
  */
 function labelProblems({ endpoints }: Topology, bypasses: readonly Bypass[]): readonly Problem[] {
   const ways = bypasses.filter(({ kind }) => kind === 'network');

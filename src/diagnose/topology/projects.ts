@@ -13,7 +13,7 @@ import { asProjectBridge, listingNetwork } from '../../services/policy/egress/pr
 import { plainIdentity } from '../../services/policy/egress/senders.ts';
 import type { Endpoint, Topology } from './topology.ts';
 
-/** What decides about the packets that leave through an endpoint. */
+/** The egress restriction for the packets that a container sends on one of its networks. */
 export interface EgressLimit {
   /** The network whose `--egress` applies. Its limit may be only audited. */
   readonly network: Restrictions & Pick<NamedNetwork, 'id' | 'name'>;
@@ -51,7 +51,10 @@ export function usesHostNetwork({ containers, networks }: Topology, container: E
   return owner?.endpoints.some(({ network }) => network === hostId || network === 'host') === true;
 }
 
-/** The projects that are on the network on any host, and have a bridge here that listing them would confine. */
+/**
+ * The projects that are on the network on any host, and have a bridge here that would be restricted if they were added
+ * to `--egress-projects`.
+ */
 export function unlistedProjects(
   topology: Topology,
   network: NetworkWithSlice,

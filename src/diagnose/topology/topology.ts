@@ -1,6 +1,6 @@
 /**
- * All networks of this host's running containers, the cluster's and the runtime's own, and so which one an
- * address or a name goes through. Every report about that starts here. Pure.
+ * A model of this host's running containers and their networks, both the cluster's and the runtime's own. It tells
+ * through which network a container reaches an address or resolves a name. Pure.
  */
 import { bridgeOf, type NamedNetwork } from '../../cluster/state/networks/named-network.ts';
 import { groupBy } from '../../lib/collections/group-by.ts';
@@ -19,7 +19,7 @@ export interface TopologyInput {
   readonly containers: readonly EngineContainer[];
   readonly networks: readonly EngineNetwork[];
   readonly named: readonly NetworkWithSlice[];
-  /** The named networks that may list projects, also those without a slice here. */
+  /** The named networks whose `--egress-projects` may apply, including those without a subnet on this host. */
   readonly listing?: readonly NamedNetwork[];
   /** This host's subnets of the shared network. */
   readonly subnets: readonly Cidr[];
@@ -110,7 +110,7 @@ export class Topology {
     return { endpoint, source, isOnLink: onLink !== undefined };
   }
 
-  /** The holders of a name, or of NAME.NETWORK, on all networks of a container. */
+  /** The endpoints that have a name, plain or as NAME.NETWORK, on any network of a container. */
   holdersOf(container: EngineContainer, name: string): readonly Endpoint[] {
     const own = this.endpointsOf(container);
     const linked = own.flatMap(({ network, links }) => this.#holdersOn(network, linkTarget(links, name)));
@@ -183,7 +183,7 @@ function describeEndpoints(
 
 function runtimeNames(container: EngineContainer, { aliases }: EngineEndpoint): readonly string[] {
   const { id, name, labels, details } = container;
-  // Only an inspection shows aliases, but Compose always makes the service one.
+  // Only an inspection shows aliases, but Compose always adds the service's name as an alias.
   const further =
     details === null ? [composeOf(labels).service ?? name] : [details.hostname || name, ...aliases];
   const all = [name, id.slice(0, SHORT_ID_LENGTH), ...further];

@@ -1,6 +1,6 @@
 /**
- * The answer of the sender's agent to `why`, from everything that it has observed. The command adds what the containers of all
- * hosts tell, in causes.ts. Pure.
+ * Builds the answer to `tsflannel why` from what the agent on the sender's host has observed. The command line then
+ * refines that answer with the containers of all hosts, in causes.ts. Pure.
  */
 
 import type { WhyAnswer } from '../../api/answers.ts';
@@ -68,8 +68,8 @@ function unresolved({ container }: Sender, { name }: Query, expected: WhyAnswer)
 }
 
 /**
- * Replaces the fix of a policy denial if the name clashes. A label would open the container that it has led
- * to by mistake.
+ * Replaces the fix of a policy denial if the name clashes. The usual fix, an `allow-from` label, would open the wrong
+ * container: the one to which the name resolved by mistake.
  */
 function consideringClash({ clash }: Query, conclusion: Conclusion): Conclusion {
   return clash !== null && conclusion.code === 'policy-denied'
@@ -97,7 +97,7 @@ function answerDestination(
     const conclusion = serviceRejection(host.firewalld, host.name, network, traffic) ?? answer.conclusion;
     return { ...answer, service, conclusion };
   }
-  // No host holds the address of a service.
+  // A service without replicas is examined at its virtual address, which is in no host's subnet: hence `no-lease`.
   const isEmpty = answer.conclusion.code === 'no-lease';
   return { ...answer, service, ...(isEmpty && { conclusion: noActiveReplica(service) }) };
 }
@@ -105,7 +105,7 @@ function answerDestination(
 function answerAttempt(observations: Observations, attempt: Attempt): WhyAnswer {
   const { name, listeners } = attempt;
   const conclusion = concludeAttempt(observations, attempt);
-  // The port is open to the host, and must not seem so to the sender.
+  // The probe came from the host, which egress rules do not restrict. Do not show the port as open to the sender.
   const { port, ...withoutPort } = attempt.facts;
   const facts = conclusion.code === 'egress-denied' && port?.state === 'open' ? withoutPort : attempt.facts;
   return { facts, conclusion, name, ...(listeners && { listeners }) };

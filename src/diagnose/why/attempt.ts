@@ -1,6 +1,6 @@
 /**
- * The conclusion about one address. The first obstacle that is known without a probe counts, and otherwise what the
- * probes have shown. Pure.
+ * Draws the conclusion of `tsflannel why` about one address: the first obstacle that is known without a probe, or else
+ * the result of the probes. Pure.
  */
 
 import { brokenBridgeCause, brokenBridgeInconclusive } from '../../api/problems/bridge-fault.ts';
@@ -56,7 +56,8 @@ export function concludeAttempt(origin: Origin, attempt: Attempt): Conclusion {
 
 /**
  * What the agent has to gather for an attempt. A container's probe that is known to fail would only take time, and be
- * recorded as a denial. Before anything is opened for a TCP port, though, it matters whether a server is behind it.
+ * recorded as a denial. But before the advice is to permit a TCP connection, the listening sockets should show that a
+ * server would accept it.
  */
 export function neededEvidence(origin: Origin, attempt: Attempt): 'probes' | 'listeners' | 'none' {
   const obstacle = obstacleTo(origin, attempt);
@@ -88,7 +89,10 @@ function senderBridgeFault(host: HostState, { connection: { from, ip }, facts }:
   return brokenBridgeCause({ host: host.name, side: 'here' }, fault);
 }
 
-/** Explains a failed probe by this host's rules for outgoing packets. A refusal may be real if they only may drop it. */
+/**
+ * Explains a failed probe by this host's rules for outgoing packets. A refused connection is blamed only on a rule that
+ * certainly matches, because the port may really be closed.
+ */
 function consideringOutput({ facts, droppedTest = [] }: Attempt, probed: Conclusion): Conclusion {
   const drops = droppedTest.filter(({ isCertain }) => isCertain || probed.code !== 'port-closed');
   const [first] = drops;
@@ -152,8 +156,8 @@ function fromForwardingProbes({ facts, way, isProbed }: Attempt): Conclusion {
 }
 
 /**
- * The conclusion with the egress rules, which the host's own probes do not meet. `behind` is the conclusion
- * without them.
+ * Applies the egress rules to `behind`, the conclusion drawn without them. The probes cannot show these rules, because
+ * they come from the host and not from the container.
  */
 function consideringEgress(host: HostState, attempt: Attempt, behind: Conclusion): Conclusion {
   const { way, facts } = attempt;

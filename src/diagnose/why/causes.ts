@@ -112,7 +112,7 @@ export function concludeCase(facts: GatheredFacts): Conclusion | null {
 
 /**
  * Whether the outcome depends on the client. If only some addresses of a name fail, a client that tries them all
- * connects. A service gives it no choice.
+ * connects. With a service address the client cannot choose the replica.
  */
 function dependsOnClient({ answer }: GatheredFacts): boolean {
   return answer?.facts.working !== undefined && answer.service === undefined;
@@ -144,7 +144,7 @@ function unlistedSender(facts: GatheredFacts): Conclusion | null {
  */
 function senderWithoutAddress({ index, client, meant, answer }: GatheredFacts): Conclusion | null {
   if (client === undefined || meant === undefined || allAddressesOf(client).length > 0) return null;
-  // DNS may have given a host's program another holder of the name.
+  // For a client with host networking, DNS may have resolved the name to another container than `meant`.
   if (usesHostNetwork(client) && answer?.facts.lookup?.addresses.length) return null;
   return withoutClusterAddress(index, meant, client);
 }
@@ -208,7 +208,7 @@ function noReplica(facts: GatheredFacts): Conclusion | null {
   return isDown && isUnresolved(facts) ? index.noReplica(target, client) : null;
 }
 
-/** Compares where the cluster's DNS or a service has led with what the containers' own hosts say. */
+/** The conclusion if the cluster's DNS or a service leads to an address that now belongs to another container. */
 function outdatedName({ index, target, answer }: GatheredFacts): Conclusion | null {
   if (answer === null || answer.facts.lookup?.resolver === 'runtime') return null;
   const { facts, service } = answer;
@@ -235,7 +235,10 @@ function pinnedName({ index, target, client, meant, answer }: GatheredFacts): Co
   return conclusion.kind === 'cause' ? cause('name-outdated', text, fix) : unknown(text, fix);
 }
 
-/** The conclusion for a target with a fixed address outside its slice, which only the agent of its own host knows. */
+/**
+ * The conclusion for a target whose static address is outside its host's part ("slice") of a named network. Only the
+ * agent of that host knows such an address.
+ */
 function fixedAddress(facts: GatheredFacts): Conclusion | null {
   const { index, client, meant, answer } = facts;
   const isUnheld = hasResult(facts, ['no-lease', 'nobody-there']);
@@ -342,8 +345,8 @@ function cutOffSender(facts: GatheredFacts): Conclusion | null {
 }
 
 /**
- * Advises the exact name if the target leads to a namesake of the project's own container. Opening the way to
- * the namesake would be the wrong fix.
+ * Advises the exact name if the target resolves to another project's container, and not to the client's own of the same
+ * name. Permitting that connection would be the wrong fix.
  */
 function shadowedName(facts: GatheredFacts): Conclusion | null {
   const { target, answer } = facts;
@@ -370,7 +373,7 @@ function nameOfOtherProject(facts: GatheredFacts): Conclusion | null {
   if (!project || !server || server.project === project || !answer?.facts.lookup) return null;
   const { conclusion, service } = answer;
   if (conclusion.kind !== 'cause' || (service && server.sharesService)) return null;
-  // The names of a project mean nothing to a host's programs.
+  // With host networking, DNS does not prefer the client's project, so there is nothing to correct.
   if (usesHostNetwork(client) && !answer.facts.lookup.isFromHostsFile) return null;
   const relatives = index.meantBy(client, target).filter((one) => one.project === project);
   const own = relatives.find(({ removed }) => !removed) ?? relatives[0];
@@ -476,7 +479,7 @@ function detachedEnd(facts: GatheredFacts): Conclusion | null {
   const server = examinedContainer(facts);
   if (!isRunningAt(server, ip)) return null;
   if (hasResult(facts, ['nobody-here', 'nobody-there'])) return detachedContainer(server, ip);
-  // In its own slice of a named network, a host only pings.
+  // For a local address on a named network the agent only pings, and does not check the bridge's neighbour entry.
   const isSilentInSlice = owner.kind === 'own' && ping?.answered === false && hasResult(facts, ['unknown']);
   return isSilentInSlice ? unresponsiveContainer(server, ip) : null;
 }

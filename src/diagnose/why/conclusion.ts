@@ -187,7 +187,10 @@ function divertedBy(host: string, { dst, gateway, iface }: NonNullable<PacketTra
   return CAUSES.foreignRoute(host, dst, nextHop);
 }
 
-/** A rule that drops the packet or its reply. Rules against the tunnel belong to the diagnosis of the peer. */
+/**
+ * A rule that drops the packet or its reply. Rules that drop the tunnel's outer packets are reported by
+ * peers/diagnosis.ts.
+ */
 function firewallFault({ port }: WhyObservations, place: Place, view: HostView): Conclusion | null {
   const rule = [view.out.ruling, view.in.ruling].find(({ verdict }) => verdict === 'drop')?.rule;
   return rule == null ? null : CAUSES.firewall(place, rule, port?.number ?? null);

@@ -13,7 +13,10 @@ import { refusal } from '../connections/refusal.ts';
 import { placementAdvice } from '../connections/separation.ts';
 import { allAddressesOf, examinedContainer, type GatheredFacts } from './gathered-facts.ts';
 
-/** Completes a conclusion that has the steps to a common network with `server`, and leaves any other as it is. */
+/**
+ * Extends the advice to put the client and `server` on a common network, with a known fault of the server or the name
+ * to use. Other conclusions are returned unchanged.
+ */
 export function completeJoinAdvice(
   conclusion: Conclusion,
   facts: GatheredFacts,
@@ -24,7 +27,7 @@ export function completeJoinAdvice(
   if (placementAdvice([server, client], facts.index.containers) !== null) return conclusion;
   const fault = server === examinedContainer(facts) ? serverFault(facts) : null;
   if (fault !== null) return withFurtherObstacle(conclusion, fault);
-  // On a further network, the server has neither its address nor the aliases of its present ones.
+  // On the newly joined network the server has another address and none of its aliases, so the target may not work.
   const isOwnService = server.project === client.project && server.service === target;
   const isLasting = isOwnService || server.name.toLowerCase() === target;
   return isLasting ? conclusion : { ...conclusion, fix: `${conclusion.fix} Use the name ${server.name}.` };
@@ -44,8 +47,8 @@ export function serverFault(facts: GatheredFacts): Conclusion | null {
 }
 
 /**
- * Extends the advice if both ends have a fixed address outside their slice. A cause names only one, but the
- * connection needs both corrected.
+ * Extends the advice if both ends have a fixed address outside their host's part of the network. The conclusion names
+ * only one address, but the connection needs both corrected.
  */
 export function withBothFixedAddresses(conclusion: Conclusion, facts: GatheredFacts): Conclusion {
   const { index, target, client, meant } = facts;

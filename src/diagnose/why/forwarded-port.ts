@@ -1,4 +1,7 @@
-/** The conclusion of `why` about a forwarded port. A real connection counts for more than the entry host's verdict. Pure. */
+/**
+ * The conclusion of `why` about a forwarded port. A test connection takes precedence over the status that the
+ * forwarding host (the "entry") reports. Pure.
+ */
 import type { PortExamination, TargetConnection } from '../../api/ports.ts';
 import type { CauseCode } from '../../api/problems/cause-codes.ts';
 import type { Conclusion } from '../../api/why.ts';
@@ -115,7 +118,10 @@ export function otherProtocol(protocol: PortProtocol): PortProtocol {
   return protocol === 'tcp' ? 'udp' : 'tcp';
 }
 
-/** The causes that stop a sender before the entry's NAT, which the examination of addresses does not know. */
+/**
+ * The causes that stop a sender before it reaches the entry host's NAT. Other conclusions about the entry's address are
+ * ignored, because they do not take that NAT into account.
+ */
 const SENDER_CAUSES: readonly CauseCode[] = [
   'network-internal',
   'networks-isolated',

@@ -39,8 +39,8 @@ export function separation(
 }
 
 /**
- * Adds what holds for this host's own programs to the conclusion about its containers, of which it may have none.
- * `command` gives the host access, and is null if it has access.
+ * Extends a conclusion about this host's containers to its own programs, which need host access to a named network.
+ * `command` is the command that grants this access; null if the host has it.
  */
 export function forHost(
   { ip, ping, port }: WhyObservations,
@@ -61,7 +61,7 @@ export function forHost(
     : NETWORK_INCONCLUSIVE.noResponse(ip);
 }
 
-/** The conclusion about an address in this host's slice. */
+/** The conclusion about an address in this host's part of a named network. */
 export function concludeInSlice({ host, ip, ping, port }: WhyObservations, network: string): Conclusion {
   const where = `${ip} is on network ${network} on this host`;
   if (port?.state === 'open')

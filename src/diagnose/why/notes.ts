@@ -134,7 +134,7 @@ function secondCopy(facts: GatheredFacts): string | null {
   const server = examinedContainer(facts) ?? facts.meant;
   if (server === undefined) return null;
   const { service, project, node, placedOn = node.name } = server;
-  // The copy's host knows first.
+  // Look for a misplaced copy first: its host reports it before the server's host has learned of it.
   const copy = facts.index.containers.find(
     (one) => one.project === project && one.service === service && one.placedOn === node.name,
   );
@@ -197,7 +197,7 @@ function publishedPort(facts: GatheredFacts, { code }: Conclusion): string | nul
   const otherProtocol = protocol === 'tcp' ? 'udp' : 'tcp';
   const other = publishes(otherProtocol);
   if (other) return `${other} only for ${otherProtocol.toUpperCase()}.`;
-  // A learner is told neither images nor ports.
+  // A null image means that the list came from a Raft learner, which is not told the published ports either.
   if (source === null || containers.some(({ image }) => image === null)) return null;
   return `No container there publishes port ${port}; "expose" does not publish a port.`;
 }

@@ -35,7 +35,7 @@ export interface Observations extends Origin {
 /** Where the examined connection starts. */
 export interface Origin {
   readonly host: HostState;
-  /** The sending container; null without `--from`, and if the runtime does not list it. */
+  /** The sending container; null without `--from`, or if the runtime does not list it. */
   readonly sender: Sender | null;
 }
 
@@ -93,7 +93,7 @@ export interface Query {
   readonly obstacle: Pick<Problem, 'text' | 'fix'> | null;
   /** The host's search domains, without those in which the name is known to have an address. */
   readonly harmlessDomains: readonly string[];
-  /** What `status` reports about this name and sender. */
+  /** The name clash that `status` reports for this name and sender, if any. */
   readonly clash: ClashOnNetwork | null;
 }
 
@@ -135,8 +135,8 @@ export type NoRoute = 'none' | 'lost' | 'custom';
 export type Way =
   | { readonly kind: 'unrouted'; readonly sender: Sender; readonly reason: NoRoute }
   /**
-   * The packet stays on a network of the cluster. `subnet` is this host's part of the address's network.
-   * There is no route without a known sender.
+   * The packet stays on a network of the cluster. `subnet` is this host's part of the address's network. `route` is
+   * null if the sender is unknown.
    */
   | { readonly kind: 'cluster'; readonly route: Route | null; readonly subnet: Cidr | null }
   /**

@@ -55,8 +55,8 @@ function trafficOf({ port, udpPort }: Connection): Traffic {
 }
 
 /**
- * The verdict without `--from`. No address stands for all containers of this host, so the test needs one that
- * the server accepts.
+ * The verdict without `--from`. A policy treats each client differently, so the test uses the address of a local client
+ * that the server accepts.
  */
 function withoutSender(
   network: PolicyNetwork,

@@ -53,14 +53,14 @@ export function consideringMissingList({ catalog }: HostState, ip: Ip, conclusio
   const host = catalog && hostWithoutList(catalog, ip);
   if (host === null || (conclusion.kind !== 'unknown' && conclusion.code !== 'policy-denied'))
     return conclusion;
-  // The denial may rest on an outdated identity, and its label would then open the wrong container.
+  // The address may belong to another container by now, and the advised label would then open the wrong one.
   if (conclusion.code === 'policy-denied')
     return unknown(`${conclusion.text} That may be outdated. ${withoutListText(host)}`, LIST_EXCHANGE_FIX);
   const fix = `${conclusion.fix} ${LIST_EXCHANGE_FIX}`;
   return { ...conclusion, text: `${conclusion.text} ${withoutListText(host)}`, fix };
 }
 
-/** Whether the address is the gateway of any host's slice. */
+/** Whether the address is the gateway of any host's part of the network. */
 function isGateway({ range }: NetworkWithSlice, ip: Ip): boolean {
   return cidrContains(range, ip) && ip === gatewayOf(cidrOf(ip, sliceLength(range)));
 }

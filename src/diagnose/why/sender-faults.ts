@@ -26,7 +26,10 @@ export function lostNetwork({ topology, container, stack }: Sender, ip: Ip | nul
   return SENDER_CAUSES.lostRoute(container.name, owner.name, ip);
 }
 
-/** The conclusion for an end of the connection whose address lies outside this host's slice; null if neither does. */
+/**
+ * The conclusion for an end of the connection whose address lies outside this host's part (slice) of a named network;
+ * null if neither does.
+ */
 export function fixedAddressFault(
   host: HostState,
   topology: Topology,
@@ -38,7 +41,7 @@ export function fixedAddressFault(
   for (const end of neighbour === undefined ? [route.endpoint] : [route.endpoint, neighbour]) {
     const misplaced = misplacementOf(topology, end);
     if (misplaced === undefined) continue;
-    // It is the runtime's network that is outdated then, and `status` says so.
+    // The runtime's network was created for another slice, so the network is outdated and the container not at fault.
     if (network.labels[LABELS.slice] !== misplaced.slice)
       return NETWORK_CAUSES.unavailable(host.name, network.name);
     const fault = SENDER_CAUSES.outsideSlice(end.container.name, host.name, network.name, misplaced);

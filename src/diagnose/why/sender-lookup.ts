@@ -203,7 +203,7 @@ function isRuntimeServer(host: Host, { topology, container }: Sender, server: Ip
   return hasAddress(host, server) && topology.routeTo(container, server)?.isOnLink === true;
 }
 
-/** Whether the rules of src/services/dns/intercept/ruleset.ts take a query on its way to the server. */
+/** Whether a query to `server` reaches the agent's DNS, through the rules of src/services/dns/intercept/ruleset.ts. */
 function passesAgent(host: Host, sender: Sender, server: Ip | undefined, name: string): boolean {
   if (server === undefined) return !usesOwnDevice(sender);
   const route = isLoopback(server) ? 'custom' : routeOf(host, sender, server);

@@ -36,8 +36,8 @@ export function absentHost({ index, targetHost, answer }: GatheredFacts): Conclu
 }
 
 /**
- * The conclusion for a host's name that DNS withholds. The agent has examined the host's subnet instead, which the
- * client never meant.
+ * The conclusion for a host's name that DNS withholds. The agent's own conclusion is about the host's container subnet,
+ * which the client never meant to reach.
  */
 export function unresolvedHost({ target, targetHost, answer }: GatheredFacts): Conclusion | null {
   if (targetHost === undefined || answer?.facts.lookup?.addresses.length !== 0) return null;

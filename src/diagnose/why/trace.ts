@@ -139,7 +139,7 @@ async function presenceOf(
   if (echo.kind === 'unable') return 'unknown';
   const { state } = await kernel.neighbour(links, bridge, ip);
   if (state === 'failed') return 'absent';
-  // A ping that this host's firewall has dropped says nothing about the container's.
+  // If this host's firewall has dropped the ping, the missing reply says nothing about the container.
   return state === 'answers' && echo.kind !== 'unsent' ? 'present' : 'unknown';
 }
 

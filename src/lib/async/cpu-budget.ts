@@ -34,7 +34,8 @@ export class CpuBudget {
   async charge(run: () => Promise<void>): Promise<void> {
     const { share, burstMs } = this.#limit;
     const nowMs = performance.now();
-    // A run that could not wait cancels the debt before it, so that many such runs do not add up to a long wait.
+    // If a run starts before `#paidAtMs`, the unpaid CPU time is forgiven, so that many such runs do not add up to a
+    // long wait.
     const fromMs = Math.min(nowMs, Math.max(this.#paidAtMs, nowMs - burstMs / share));
     const before = process.cpuUsage();
     try {

@@ -1,6 +1,7 @@
 /**
- * Traces the exceptions of a feature to that feature, also those of its background work. Each Worker and each guard that is
- * created during `supervise` belongs to the supervisor, so constructors need not pass the supervisor on.
+ * Routes the exceptions of a feature, including those of its background work, to that feature's supervisor. Each Worker
+ * and each guard (see `createGuard`) that is created during `supervise` reports to that supervisor, so constructors
+ * need not pass it on.
  */
 
 export interface Supervisor {
@@ -55,7 +56,10 @@ export function createGuard(supervisor: Supervisor | null = current): (task: () 
   };
 }
 
-/** Whether an error is a fault of this program. A fault of the host has a class of its own, or a `code` as in Node. */
+/**
+ * Whether an error is a fault of this program. Errors that the host causes have their own class, or a `code` as in
+ * Node.
+ */
 export function isBug(error: unknown): boolean {
   if (!(error instanceof Error)) return false;
   return 'code' in error ? WRONG_CALLS.includes(error.code) : BUILT_IN_ERRORS.includes(error.constructor);

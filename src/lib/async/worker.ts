@@ -22,8 +22,8 @@ export interface WorkerOptions {
    */
   readonly run: (signal: AbortSignal, isPeriodic: boolean) => Promise<void>;
   /**
-   * The pause between a successful run and the next run, shortened to end on a tick. Without it the task runs only when
-   * woken.
+   * The pause between a successful run and the next run, shortened so that periodic tasks wake together (see
+   * `untilTick`). Without it the task runs only when woken.
    */
   readonly intervalMs?: number;
   /** Pause after a failed run; one second by default. */

@@ -1,6 +1,6 @@
 /**
- * Helpers for values that are replaced and never changed in place. Such values can be compared by identity,
- * so that the work after a change depends only on its size.
+ * Helpers for values that are replaced and never changed in place. Such values can be compared by identity, so that the
+ * work after a change grows with the size of the change, not of the value.
  */
 import { isDeepStrictEqual } from 'node:util';
 

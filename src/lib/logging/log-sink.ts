@@ -1,6 +1,6 @@
 /**
- * Writes log lines without ever waiting for a disk. Node writes to a file synchronously, so a stalled disk
- * would stop the event loop. For a pipe or socket, such as journald's, it queues without limit.
+ * Writes log lines without ever waiting for a disk. Node writes to a file synchronously, so a stalled disk would stop
+ * the event loop. For a pipe or socket, such as journald's, Node would queue without limit.
  */
 import { fstatSync, statfsSync, write, writeSync } from 'node:fs';
 

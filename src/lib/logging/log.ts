@@ -36,8 +36,8 @@ interface LogOptions {
 }
 
 /**
- * Returns a function that logs an error as `event`: a refusal with its own text, any other error with `text` and its
- * stack.
+ * Returns a function that logs an error as `event`: a TsflannelError with its own text, any other error with `text` and
+ * its stack.
  */
 export function reportTo(log: Pick<Log, 'error'>, event: string, text: string): (error: unknown) => void {
   return (error) => {

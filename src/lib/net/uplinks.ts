@@ -29,8 +29,8 @@ export function uplinksOf({ iface, uplinks }: Attachment): readonly string[] {
 }
 
 /**
- * The uplinks that no route to another host has confirmed yet. They may belong to a management network
- * instead, and so keep their reverse path filter.
+ * The uplinks that no route to another host has confirmed yet. They may belong to a management network instead, so the
+ * agent does not loosen their reverse path filter.
  */
 export function assumedUplinks({ uplinks = [], areUplinksAssumed }: Attachment): readonly string[] {
   return areUplinksAssumed ? uplinks : [];

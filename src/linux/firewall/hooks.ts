@@ -1,7 +1,8 @@
 /**
- * The map of the firewall: the stages of each netfilter hook in the order in which a packet meets them, with the marks that
- * they read, clear and set. A base chain can only be declared at one of these stages. Its test compares
- * the map with the rules, and fails if a stage writes a bit on its way from a setter to a reader. Pure.
+ * The map of the firewall: the stages of each netfilter hook in the order in which a packet meets them, with the marks
+ * that they read, clear and set. A base chain can only be declared at one of these stages. A test compares the map with
+ * the rules, and fails if a stage overwrites a mark's bit between the stage that sets it and the stage that reads it.
+ * Pure.
  *
  * The lowest priority comes first. Chains with the same priority run in no defined order. Of all NAT chains of a hook, the
  * first with a matching rule decides.
@@ -56,7 +57,7 @@ export const PREROUTING = stages('ip', 'prerouting', {
   namedSources: { priority: -311, sets: [MARKS.onlyBridged] },
   sources: { priority: -310 },
   transitUnwrapped: { priority: -310, reads: [MARKS.transitChecked], clears: [MARKS.transitChecked] },
-  // Egress limits apply to a query before the agent takes it, and perhaps passes it on as the host.
+  // Egress limits apply to a DNS query before the agent intercepts it, as it may then leave from the host.
   queryExceptions: { priority: -308, sets: [MARKS.excepted] },
   queryRecord: { priority: -307, reads: [MARKS.excepted] },
   queryLimit: { priority: -306, reads: [MARKS.excepted] },
@@ -138,7 +139,7 @@ export const POSTROUTING = stages('ip', 'postrouting', {
   // Before a gateway's masquerade, whatever its priority.
   gatewayClients: { priority: -198, type: 'nat' },
   clearText: { priority: -10 },
-  // For the traffic within named networks, which a NAT rule below would keep from `midStream`.
+  // Like `midStream`, for traffic within named networks: a NAT rule below matches it, and would skip that stage.
   earlyMidStream: { priority: 95, type: 'nat' },
   transitNat: { priority: 96, type: 'nat' },
   services: { priority: 97, type: 'nat' },

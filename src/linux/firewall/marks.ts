@@ -1,6 +1,6 @@
 /**
- * Every mark that tsflannel puts on a packet or a connection, with one name for each meaning. Several meanings share their
- * bits; hooks.ts says where each one holds. Pure.
+ * Every mark that tsflannel puts on a packet or a connection, with one name for each meaning. Several marks use the
+ * same bits; hooks.ts says between which chains each one is valid. Pure.
  */
 
 /** A value for some bits of a mark. */
@@ -33,9 +33,15 @@ function whole(value: number, on: Packets, meaning: string): DeclaredMark {
 }
 
 export const MARKS = {
-  /** The first of 4,096 marks. The entry host's slot is added, and the sum is also the number of its routing table. */
+  /**
+   * The first of 4,096 marks. The number (slot) of the host that forwards the port is added, and the sum is also the
+   * number of its routing table.
+   */
   transitReply: whole(0x0200_0000, 'transit', 'replies to the entry host of a forwarded port'),
-  /** An inner packet inherits this mark from the outer one. No host has the slot 0, so it selects no table. */
+  /**
+   * An inner packet inherits this mark from the outer one. It equals `transitReply` for slot 0, which no host has, so
+   * it selects no routing table.
+   */
   transitChecked: whole(0x0200_0000, 'transit', 'checked packets from the transit tunnel'),
   /** The first of 255 marks, one for each routing table that a source address of an entry host has. */
   sourceRouted: whole(

@@ -32,7 +32,9 @@ const SETTLE_MS = 10;
 /** The least time between two calls of the listeners. Docker makes the rules of one container in a dozen transactions. */
 const PAUSE_MS = 500;
 
-/** The subjects (see transaction.ts) on which the host's own rules do not depend. */
+/**
+ * The tables and groups of tables ("subjects") that change with containers. The host's own rules do not depend on them.
+ */
 const CONTAINER_SUBJECTS: ReadonlySet<string> = new Set([...subjectsOf(CONTAINER_TABLES), SERVICES]);
 
 /** What a `RulesetWatch` tells its users. */
@@ -42,7 +44,7 @@ export class RulesetWatch {
   readonly #generation = new NftablesGeneration();
   readonly #ranges = new ManyRanges();
   readonly #rules = new MisprintedRules();
-  /** The misprints that were last read, by table and age of iptables. Each entry holds for one version of its table. */
+  /** The misprints that were last read, by table and `isOld`. Each entry holds for one version of its table. */
   readonly #misprints = new Map<string, { readonly version: number; readonly found: Misprints }>();
   readonly #events: NftablesEvents;
   /** How many transactions have touched each subject, which is a table or a group of tables. */
@@ -56,7 +58,7 @@ export class RulesetWatch {
   readonly #listeners = new Set<() => void>();
   readonly #poller: Worker;
   readonly #notifier = new Worker({ run: async () => this.#notify(), onError: rethrow });
-  /** How many transactions have touched a table that does not follow containers. */
+  /** How many transactions have touched a table outside `CONTAINER_SUBJECTS`. */
   #hostTransactions = 0;
   #losses = 0;
   #legacySizes = '';
@@ -103,8 +105,8 @@ export class RulesetWatch {
   }
 
   /**
-   * A fingerprint of this host's firewall rules. It stays the same when only the tables that follow containers change, or what
-   * transaction.ts leaves out.
+   * A fingerprint of this host's firewall rules. It ignores changes to `CONTAINER_SUBJECTS`, and those that
+   * transaction.ts treats as irrelevant.
    */
   hostState(): string {
     this.#events.deliver();
@@ -127,7 +129,10 @@ export class RulesetWatch {
     return `${this.#version(SERVICES)} ${this.#legacyNat().map(({ bytes }) => bytes)}`;
   }
 
-  /** Rises by one with each transaction that touches the subject of this table, and by more when events were lost. */
+  /**
+   * A table's version. It rises by one with each transaction that touches the table or its group, and by more when
+   * events were lost.
+   */
   versionOf(family: Family | TableFamily, name: string): number {
     this.#events.deliver();
     return this.#version(subjectOf(NFPROTO[family], name));
@@ -153,10 +158,7 @@ export class RulesetWatch {
     return this.#generation.tables();
   }
 
-  /**
-   * The rules of one of iptables' tables that iptables-save misprints. They are read again only after it has
-   * changed.
-   */
+  /** The rules of one of iptables' tables that iptables-save misprints. They are cached until the table changes. */
   async misprints(family: Family, table: string, isOld: boolean): Promise<Misprints> {
     const key = `${subjectOf(NFPROTO[family], table)} ${isOld}`;
     const version = this.versionOf(family, table);

@@ -1,6 +1,6 @@
 /**
- * Finds the files in which an administrator has saved the host's rules, and tsflannel's with them. Such a
- * file brings the accepts for former members back at each boot. The files are only read.
+ * Finds the files in which an administrator has saved the host's rules, and tsflannel's with them. At each boot, such a
+ * file restores the rules that accept former members. The files are only read.
  */
 import { readFile, realpath, stat } from 'node:fs/promises';
 import { basename, dirname, join, resolve } from 'node:path';

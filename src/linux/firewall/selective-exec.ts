@@ -1,7 +1,8 @@
 /**
- * Stands in for the commands that list all rules, where those would take too long or crash. With thousands of Services they take
- * seconds, and start again whenever an endpoint changes meanwhile. Callers get the usual format with only what they need.
- * It also makes up for the native rules that iptables leaves out, misprints or cannot parse.
+ * Replaces the commands that list all firewall rules, where they would take too long or crash. With thousands of
+ * Kubernetes Services they take seconds, and start again whenever an endpoint changes meanwhile. Callers get the usual
+ * format with only what they need. This file also makes up for the native rules that iptables leaves out, misprints or
+ * cannot parse.
  */
 
 import { serial } from '../../lib/async/serial.ts';

@@ -24,7 +24,7 @@ export function cachingExec(run: Exec, watch: Watch): Exec {
   return async (argv, input) => {
     if (input !== undefined && !/^\*\w+\n-S /.test(input)) {
       const result = await run(argv, input);
-      // No fingerprint covers all of iptables-legacy's table `nat`.
+      // Clear the cache after a write to `nat`: with iptables-legacy, the fingerprints miss some changes to that table.
       if (/^\*nat$/m.test(input)) entries.clear();
       return result;
     }
@@ -33,7 +33,8 @@ export function cachingExec(run: Exec, watch: Watch): Exec {
     const known = entries.get(command);
     if (known?.state === state) return await known.result;
     const result = run(argv, input);
-    // A missing chain is a result. Other failures may pass, as when iptables finds its lock taken.
+    // The error for a missing chain is cached too. Other failures may be temporary, as when iptables finds its lock
+    // taken.
     const isLasting = ({ code, stdout }: ExecResult): boolean =>
       (code === 0 || command.includes('list chain ')) && stdout.length <= CACHED_CHARACTERS_MAX;
     if (entries.size >= ENTRIES_MAX) entries.clear();
@@ -48,6 +49,7 @@ function stateOf(command: string, watch: Watch): Entry['state'] {
   if (command === 'nft --terse list ruleset\n') return watch.hostState();
   const [, word, table = ''] = /\blist (?:table|chain) (\S+) (\S+)/.exec(command) ?? [];
   const family = TABLE_FAMILIES.find((each) => each === word);
-  // The periodic check of tsflannel's own tables must not rely on events.
+  // tsflannel's own tables use the kernel's generation, because their periodic check must notice changes without
+  // events.
   return family === undefined || isOwnTable(table) ? watch.generation() : watch.versionOf(family, table);
 }

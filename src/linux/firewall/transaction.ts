@@ -1,7 +1,7 @@
 /**
  * Sums up the events of one nftables transaction as its subjects: the tables, or groups of tables, that have to be read
  * again. Every change to a table or chain of tsflannel counts. Changes on which no decision depends are ignored: the
- * elements of foreign sets, and kube-proxy's routine. Pure.
+ * elements of foreign sets, and kube-proxy's routine rewrites. Pure.
  */
 import { NFT_MSG } from '../netlink/firewall/nftables.ts';
 import type { NftablesEvent } from '../netlink/firewall/nftables-events.ts';
@@ -12,7 +12,10 @@ import { isOwnTable, SCOPE_TABLE } from './nft/nft-description.ts';
 /** The subject for the addresses and ports of Services in iptables. */
 export const SERVICES = 'services';
 
-/** The subject for a table. All that are neither tsflannel's nor iptables' share one. `family` is a value of `NFPROTO`. */
+/**
+ * The subject for a table. All tables that are neither tsflannel's nor iptables' share the subject `other`. `family` is
+ * a value of `NFPROTO`.
+ */
 export function subjectOf(family: number, table: string): string {
   return isOwnTable(table) || IPTABLES_TABLES.includes(table) ? `${family} ${table}` : 'other';
 }

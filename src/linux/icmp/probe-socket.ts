@@ -1,8 +1,8 @@
 /**
  * A raw ICMP socket that sends the probes of one address family on one kind of path. A type of service or a mark
- * selects that path, and the packets are never fragmented. A packet filter drops everything but replies to
- * this socket's identifier, so that other people's pings cost this process nothing. A raw UDP socket sends
- * agent probes in the same way.
+ * selects that path, and the packets are never fragmented. A packet filter drops everything but replies to this
+ * socket's identifier, so that other people's pings cost this process nothing. A raw UDP socket sends the probes to a
+ * peer's agent in the same way.
  */
 import { constants } from 'node:os';
 import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';

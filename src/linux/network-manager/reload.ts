@@ -21,8 +21,8 @@ export async function releaseAndReload(root: string, ownList: readonly string[])
   const isOwn = (device: Device): boolean => isSelected(device, ownList);
 
   try {
-    // Unmanaged devices are released too: if a setting of 0.10.0 excludes them, the reload would hand them
-    // back.
+    // Unmanaged devices are released too: if only a setting of tsflannel 0.10.0 excludes them, NetworkManager would
+    // manage them again after the reload.
     const devices = await readDevices();
     await release(devices.filter(isOwn));
 

@@ -18,16 +18,16 @@ export interface ProbeRouting {
   readonly table: number;
   readonly priority: number;
   /**
-   * The UDP port to which agent probes and their replies go. On the direct path it is one that nobody opens,
-   * so that a security group passes them only if it passes all container traffic. The network cannot look
-   * into a tunnel, so there it is the agents' port, which a host that filters its output allows.
+   * The UDP port of the probes between agents, and of their replies. The direct path uses a port that nobody opens
+   * specifically, so that a cloud security group passes the probes only if it passes all container traffic. A security
+   * group cannot look into a tunnel, so the tunnel uses the agents' port, which a host that filters its output allows.
    */
   readonly port: number;
 }
 
 /**
- * The source port and nflog group of agent probes. That port is no path's `port`, so that no stateful
- * firewall takes a probe for a reply.
+ * The source port and nflog group of agent probes. The source port differs from every path's `port`, so that no
+ * stateful firewall takes a probe for a reply.
  */
 export const AGENT_PROBES = { sourcePort: 61_000, logGroup: 6475 } as const;
 const DISCARD_PORT = 9;

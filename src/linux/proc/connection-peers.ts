@@ -13,7 +13,10 @@ import { scanConntrack } from '../netlink/conntrack/conntrack-table.ts';
 const SOCKET_TABLES = ['/proc/net/tcp', '/proc/net/tcp6', '/proc/net/udp', '/proc/net/udp6'];
 /** Matches an established socket whose addresses are IPv4 or IPv4-mapped, and captures both. */
 const SOCKET = /^ *\d+: (?:0{16}(?:FFFF0000|0000FFFF))?(\w{8}):\w{4} (?:\w{24})?(\w{8}):\w{4} 01 /;
-/** A search ends with what it has found after this time, or after this many conntrack entries. It keeps as many connections. */
+/**
+ * A search ends with what it has found after this time, or after this many conntrack entries. `ENTRIES_MAX` also limits
+ * the connections that are returned.
+ */
 const SEARCH_MS = 2_000;
 const ENTRIES_MAX = 500_000;
 
@@ -29,8 +32,8 @@ export function peersOf(connections: readonly Connection[]): readonly Ip[] {
 }
 
 /**
- * The wanted connections of the addresses in `own`, one for each pair of addresses. The entries that removed containers leave
- * behind have none of those addresses, and do not count.
+ * The wanted connections of the addresses in `own`, one for each pair of addresses. The conntrack entries of removed
+ * containers have none of those addresses, and so are left out.
  */
 export async function openConnections(
   own: ReadonlySet<Ip>,

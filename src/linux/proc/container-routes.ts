@@ -19,8 +19,8 @@ export interface NetworkStack {
 }
 
 /**
- * The most routes that are accepted. More than this fit into the part of a table that is read, so a truncated
- * table is never taken for a whole one.
+ * The most routes that are accepted. A /proc file that is cut off at the read limit has more routes than this, so a
+ * truncated table is never taken for a whole one.
  */
 const ROUTES_MAX = 4_096;
 /** The device, and the destination, gateway and mask, each little-endian. */

@@ -1,4 +1,4 @@
-/** Finds the firewall rule of this host, if there is one, for which its agent reports blocked UDP. Pure. */
+/** Finds the rule in this host's firewall, if any, that blocks UDP between its agent and other agents. Pure. */
 
 import { problem } from '../../../api/problems/catalogue.ts';
 import { evaluatePacket } from '../../../dataplane/firewall/inspection/evaluator.ts';

@@ -1,6 +1,7 @@
 /**
- * The advice that keeps an open gateway's clients from the containers. It is a drop in `mangle`, because VPNs
- * and libvirt insert their accepts at the head of `filter`, and would get ahead of any drop there. Pure.
+ * The advice for a host that is a NAT or VPN gateway, on how to keep its clients from reaching the containers. It
+ * advises a drop in `mangle`, because VPNs and libvirt insert their accepts at the head of `filter`, and would get
+ * ahead of any drop there. Pure.
  */
 import { commandWord } from '../../../api/problems/definition.ts';
 import type { RoutedLink } from '../../../dataplane/firewall/inspection/cni-links.ts';
@@ -105,7 +106,7 @@ function hasClientsOf(rule: SourceNat, { name, isVpn, subnets }: Candidate, fami
   return mayMatchSourceIn(rule, subnets) && mayMatch(rule, name, family);
 }
 
-/** Whether the rule may apply to a packet for a container. That of a forwarded port does not. */
+/** Whether the rule may apply to a packet for a container. The source NAT rule of a port forward does not. */
 function mayMatch({ conditions }: SourceNat, iface: string | null, { base }: FirewallFamily): boolean {
   const way = conditions.filter(({ field }) => field === 'in' || field === 'dst');
   const packet = { src: base, dst: base, in: iface, out: null, port: null, isForHost: false };

@@ -108,7 +108,10 @@ export function rulesetOf(
   };
 }
 
-/** The table with FORWARD cut off at Docker's rules. Later drops end once tsflannel's rules are repaired. */
+/**
+ * The table with FORWARD cut off at Docker's rules. Later drops are ignored: once repaired, tsflannel's rules accept
+ * the packets first.
+ */
 function beforeDocker(filter: IptablesRecord['filter']): IptablesRecord['filter'] {
   const rules = filter['FORWARD']?.rules ?? [];
   const end = Math.max(
@@ -118,7 +121,10 @@ function beforeDocker(filter: IptablesRecord['filter']): IptablesRecord['filter'
   return { ...filter, FORWARD: { policy: 'ACCEPT', rules: rules.slice(0, end) } };
 }
 
-/** The drops of requests between one container of this host and one of each sample peer, and those of a total block. */
+/**
+ * The drops of requests between one container of this host and one of each sample peer, and of rules that block all
+ * peers.
+ */
 function dropsIn(ruleset: Ruleset, network: NetworkSides): readonly ScopedDrop[] {
   const { local, peers, samplePeers, addressIn, marks } = network;
   const examined = samplePeers.map(({ subnet, iface }) => {

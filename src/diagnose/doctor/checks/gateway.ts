@@ -1,4 +1,7 @@
-/** Notes what the clients of a member that is also a VPN or NAT gateway reach, by the gateway filter in the kernel. Pure. */
+/**
+ * For a member that is also a VPN or NAT gateway, notes which containers its clients can reach. It reads tsflannel's
+ * nftables rules for those clients, the "gateway filter". Pure.
+ */
 import { ALLOWED_SOURCES_EFFECT } from '../../../api/problems/allowed-sources.ts';
 import { isClientField } from '../../../dataplane/firewall/inspection/client-rules.ts';
 import { gatewayRole } from '../../../dataplane/firewall/inspection/gateway-role.ts';
@@ -48,8 +51,8 @@ export function gatewayNotes(record: HostRecord): readonly string[] {
 }
 
 /**
- * Reads the gateway's state in one family. Null if the host is no gateway, or lacks the main table, which the
- * firewall check reports.
+ * Reads the gateway's state in one family. Null if the host is no gateway, or lacks tsflannel's main nftables table,
+ * which the firewall check reports.
  */
 function readGateway(
   { firewall, kernel }: HostRecord,

@@ -80,7 +80,7 @@ export function evaluateLeftovers(record: HostRecord): Verdict {
     }
     case 'kubernetes':
     case 'member': {
-      // If this member's agent does not hold the lock, the other devices belong to the agent that does.
+      // Another agent on this host holds the lock for programming the kernel, so the other devices are not leftovers.
       const isPassive = agent.state !== 'running' || snapshot?.config.Backend.Type === 'alloc';
       if (isPassive && record.isKernelLocked) return [];
       const left = ourDevices(record, membership.nodeId);
@@ -167,7 +167,7 @@ function conflictProblems(record: HostRecord): readonly Problem[] {
   const ofEngine = new Set(
     (isUnknown(engine) ? [] : (engine.value?.networks ?? [])).flatMap(({ device }) => device ?? []),
   );
-  // A former podCIDR there is the problem `bridge-on-former-subnet`.
+  // Skip the CNI bridge: a former podCIDR on it is reported as `bridge-on-former-subnet`.
   if (isKubernetes(termsOf(record))) ofEngine.add(CNI_BRIDGE);
   const own = ownSubnets(snapshot);
   const isForeign = (iface: string | null, used: Cidr): boolean =>

@@ -22,7 +22,7 @@ export function findIpv6Publishers(
 }
 
 export function ipv6ClientNotes({ engine, firewall }: HostRecord): readonly string[] {
-  // Podman has no relay.
+  // Podman has no userland proxy like docker-proxy.
   if (isUnknown(engine) || engine.value === null || engine.value.runtime !== undefined) return [];
   const { networks, firewallBackend, ipv6Publishers = [] } = engine.value;
   const named = networks.filter(({ labels, internal }) => LABELS.network in labels && !internal);

@@ -1,4 +1,7 @@
-/** Notes the drops of DOCKER-USER that pods skip. The agent infers whom a drop is meant for, so operators should see the result. Pure. */
+/**
+ * Notes the drop rules in DOCKER-USER that pod traffic bypasses. The agent guesses whether each rule is meant for pods,
+ * so operators should see the result. Pure.
+ */
 import { subnetOf } from '../../../cluster/state/leases/lease.ts';
 import { skippedDrops } from '../../../dataplane/firewall/inspection/skipped-drops.ts';
 import {

@@ -1,6 +1,6 @@
 /**
- * Reads iptables' rules, and finds out what this host lacks of iptables. The agent, `doctor` and `why` all
- * decide here, and nothing is stored: a host that gets iptables later uses it from the next reading on.
+ * Reads iptables' rules, and finds out what this host lacks of iptables. The agent, `doctor` and `why` all use this
+ * file, and the result is not stored: a host that gets iptables later uses it from the next reading on.
  */
 import { EXIT, TsflannelError } from '../../../lib/errors.ts';
 import type { Family } from '../../../lib/net/ip.ts';
@@ -19,7 +19,7 @@ export interface SavedIptables {
   readonly nativeTables: readonly string[];
 }
 
-/** The programs whose rules in `filter` the agent has to maintain or to pass, by their chains. */
+/** The programs whose chains in `filter` make iptables necessary: the agent must maintain or get past their rules. */
 const USERS = [
   { name: 'Docker', chain: /^DOCKER$/ },
   { name: 'flannel', chain: /^FLANNEL-FWD$/ },
@@ -71,7 +71,7 @@ async function saveIfInstalled(run: Exec, family: Family): Promise<string | null
  * TsflannelError, so that a failed check moves no rule into or out of iptables.
  */
 async function lacksModules(run: Exec, family: Family, saved: string): Promise<boolean> {
-  // A rebuilt table spells native rules in the same way.
+  // A conntrack rule proves that the extension exists, unless restored-tables.ts has translated it from a native rule.
   if (saved.includes(' -m conntrack ') && !saved.includes(REBUILT_NOTE)) return false;
 
   // For its help text, iptables asks the kernel for the match. Unlike a trial rule, that creates no table.

@@ -28,7 +28,10 @@ export const FLANNEL_NAT_CHAIN = 'FLANNEL-POSTRTG';
  */
 export const UNPARSED_RULE: RegExp = /Parsing nftables rule failed/;
 
-/** A chain is edited if it has this many rules for each edit. Shorter chains are rewritten, which costs no more. */
+/**
+ * A chain is edited in place only if it has at least this many rules for each changed one. Shorter chains are
+ * rewritten, which costs no more.
+ */
 const RULES_PER_EDIT_MIN = 64;
 
 interface Chain {
@@ -80,7 +83,8 @@ export function rulesOf(table: ChainTable, chain: string): readonly string[] {
 export function fill(table: ChainTable, chain: string, rules: readonly string[]): readonly string[] {
   const present = rulesOf(table, chain);
   const { before: removed, after: added } = differingParts(present, rules);
-  // A rule that seems replaced may only be spelled differently, which the caller learns from a whole rewrite.
+  // A rule that seems replaced may only be spelled differently by iptables. Rewrite the whole chain, so that the caller
+  // can learn iptables' spelling from the result.
   const isReplacement = removed.length > 0 && added.length > 0;
   if (isReplacement || (removed.length + added.length) * RULES_PER_EDIT_MIN > rules.length)
     return [`:${chain} - [0:0]`, ...rules];

@@ -67,8 +67,8 @@ function refuse(cause: unknown): never {
 }
 
 /**
- * A chain's printed rules, with the misprinted ones translated from nft's listing. The three lists have
- * different lengths if the chain has changed between the readings.
+ * A chain's printed rules, with the misprinted ones translated from nft's listing. `printed`, `areMisprinted` and
+ * `listed` have different lengths if the chain has changed between the readings.
  */
 function correctChain(
   chain: string,

@@ -1,7 +1,7 @@
 /**
- * Spells a rule of `nft list` as iptables-save would. That is exact for interfaces, prefixes, single ports
- * and connection states, which covers Docker's rules and the jumps to tsflannel's chains. Any other condition
- * becomes a match that iptables lacks, and keeps nft's text there. Such a rule cannot be written back. Pure.
+ * Spells a rule of `nft list` as iptables-save would. That is exact for interfaces, prefixes, single ports and
+ * connection states, which covers Docker's rules and the jumps to tsflannel's chains. Any other condition becomes a
+ * made-up match, `-m nft`, that holds nft's text. Such a rule cannot be written back. Pure.
  */
 import { asPrefix } from './iptables-text.ts';
 

@@ -18,8 +18,8 @@ import { asIptablesRule } from './native-rule.ts';
 export const REBUILT_NOTE = "# Rebuilt from nft's listing";
 
 /**
- * The tables that may be rebuilt. `filter` is first, because its chains decide for the others. Native rules
- * in `nat` are read from nft.
+ * The tables that may be rebuilt. `filter` is first, because its chains show whether the host uses iptables at all.
+ * Native rules in `nat` are read from nft.
  */
 const TABLES = ['filter', 'raw', 'mangle', 'security'];
 /** The most chains of a table that is rebuilt, because each takes a process. A table with more stays unreadable. */

@@ -123,7 +123,7 @@ export async function variantOf(run: Exec, tool: string): Promise<string> {
 /** The output of `iptables -S` for one chain of `nat`; null if the chain is missing. */
 export async function listNatChain(run: Exec, tool: string, chain: string): Promise<string | null> {
   try {
-    // A command with an input is never cached.
+    // The empty input bypasses the cache of tool output, which skips commands with an input.
     return await output(run, [tool, '--wait=5', '-t', 'nat', '-S', chain], '');
   } catch (error) {
     // Some versions of iptables-nft call a missing chain incompatible.

@@ -1,7 +1,7 @@
 /**
- * Deletes rules from a chain that iptables cannot parse. It finds a rule by parsing all earlier ones, so a
- * native test of a MAC address in FORWARD would keep tsflannel's jumps there forever. nft deletes them by
- * their handles instead: a position could be another program's rule a moment later.
+ * Deletes rules from a chain that iptables cannot parse. iptables finds the rule to delete by parsing all earlier ones,
+ * so a native test of a MAC address in FORWARD would keep tsflannel's jumps there forever. nft deletes them by their
+ * handles instead: a position could be another program's rule a moment later.
  */
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, output, runNft } from '../exec.ts';

@@ -1,13 +1,14 @@
 /**
- * Compares the listing of an nftables table with a description or an earlier listing. Each version of nft
- * lists rules and keys in its own spelling, so only `spelledAlike` reads them, and it only saves a write. Pure.
+ * Compares the listing of an nftables table with a description or an earlier listing. Each version of nft lists rules
+ * and keys in its own spelling, so only `spelledAlike` compares their text, and a mismatch there costs no more than a
+ * needless write. Pure.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { type NftChain, parseNftRuleset } from './nft-chains.ts';
 import { changesByItself, type NamedSet, type Table } from './nft-description.ts';
 import { IPV4_TCP, setKeyword, tableText } from './nft-text.ts';
 
-/** The output of `nft list table`, without what changes by itself. */
+/** The output of `nft list table`, without the set elements that packets and timeouts change. */
 export interface Listing {
   /** Everything but the elements of named sets. */
   readonly frame: string;

@@ -30,7 +30,7 @@ export function isOwnTable(name: string): name is TableName {
 /** The name prefix of the empty table that lasts for one run of nft (scoped-writes.ts). */
 export const SCOPE_TABLE = 'tsflannel-scope';
 
-/** The tables that follow containers. The host's other rules do not depend on them. */
+/** The tables whose content changes with the containers. The host's other rules do not depend on them. */
 export const CONTAINER_TABLES: readonly TableName[] = [
   'tsflannel-egress',
   'tsflannel-names',
@@ -57,12 +57,15 @@ export interface Table {
   readonly family: TableFamily;
   readonly sets: readonly NamedSet[];
   readonly chains: readonly Chain[];
-  /** The connections whose first packet its rules must see, also if they began while the table was missing. */
+  /**
+   * The connections to check again after the table is written: those that began while it was missing have bypassed its
+   * rules for first packets.
+   */
   readonly rechecks?: readonly Recheck[];
 }
 
 export type Recheck =
-  /** The TCP connections with an end in the range, whose client conntrack may have mistaken. */
+  /** The TCP connections with an end in the range, in which conntrack may have mistaken the server for the client. */
   | { readonly kind: 'mid-stream'; readonly range: Cidr }
   /** All TCP connections from one address to a range, apart from a part of it. */
   | { readonly kind: 'forbidden'; readonly from: Ip; readonly to: Cidr; readonly except: Cidr }

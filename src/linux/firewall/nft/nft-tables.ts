@@ -39,7 +39,7 @@ const CHECK_MS = 5 * 60_000;
  */
 const DELETIONS_MAX = 1_024;
 
-/** A feature's hold on the tables of one name. Its failures affect no other claim. */
+/** A feature's handle for writing the tables of one name. Its failures affect no other claim. */
 export interface TableClaim {
   /**
    * Brings the kernel to these tables, at most one for each family, and removes the claim's tables of other families. For as
@@ -88,8 +88,8 @@ export class NftTables {
   readonly #enqueue = serial();
 
   /**
-   * Without a watch, nft is also started to learn that a table does not exist. While `isPassive`, the tables are another
-   * agent's, and claims change nothing.
+   * `watch` supplies the kernel's events; without it, nft has to be run even to learn that a table is missing. While
+   * `isPassive` returns true, the tables belong to another agent, and claims change nothing.
    */
   constructor(exec: Exec, watch: Watch | null, isPassive: () => boolean = () => false) {
     this.#isPassive = isPassive;
@@ -108,8 +108,8 @@ export class NftTables {
   }
 
   /**
-   * Claims the tables of this name in these families, in place of the claim that a restarted feature had on them. `onWrite` is
-   * called after each write, repairs included.
+   * Claims the tables of this name in these families, replacing any earlier claim, as after the restart of a feature.
+   * `onWrite` is called after each write, repairs included.
    */
   claim(
     name: TableName,

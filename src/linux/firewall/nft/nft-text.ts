@@ -45,7 +45,8 @@ export function emptyScope(name: string): string {
 
 /**
  * The command that lists a table, such as `ip filter`, or one of its chains, for `nft --terse`. nft 1.0.6 would still
- * fetch the elements of its sets, unless it also lists a ruleset. That of another family prints nothing here.
+ * fetch the elements of its sets, unless it also lists a ruleset. So the command first lists the ruleset of another,
+ * usually empty family.
  */
 export function terseListing(table: string, chain?: string): string {
   const object = chain === undefined ? `table ${table}` : `chain ${table} ${chain}`;
@@ -76,7 +77,9 @@ export function sortedCidrs(cidrs: readonly Cidr[]): readonly Cidr[] {
   return sortedByIp(new Set(cidrs), cidrBase);
 }
 
-/** The most elements of a set that has no room for more. Replacing a table with such sets takes about a millisecond. */
+/**
+ * Sets with up to this many elements get no spare capacity. Replacing a table with such sets takes about a millisecond.
+ */
 const SMALL_SET_MAX = 16;
 
 /** A set with a fixed size, which makes lookups faster. nft lists an empty set without size and elements. */

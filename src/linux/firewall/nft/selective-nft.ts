@@ -53,7 +53,8 @@ export class SelectiveNft {
   async #isNeeded(table: TableInfo): Promise<boolean> {
     if (this.#isSkipped(table)) return false;
     if (!isLargeNat(table)) return true;
-    // iptables reads the table for kube-proxy's rules, but cannot see the base chains that nft has added.
+    // A large `nat` with kube-proxy's rules is read with iptables. List it here only if it has native base chains,
+    // which iptables cannot see.
     const title = titleOf(table);
     const listing = await output(this.#run, ['nft', 'list', 'chains', ...title.split(' ', 1)]);
     const chains = listing.split(/^table /m).find((each) => each.startsWith(`${title} `)) ?? '';
@@ -72,7 +73,7 @@ export class SelectiveNft {
 
   async #list(table: TableInfo): Promise<string> {
     const title = titleOf(table);
-    // Its rules look everything up in named sets, so the only fact to learn is that it exists.
+    // Return a stub for kube-proxy's table: its rules mean nothing without their sets, so only its existence matters.
     if (isLargeProxy(table)) return `table ${title} {\n\tchain services {\n\t}\n}\n`;
     if (this.#crashes(table)) return unlistedTable(title, 'crashes');
     if (!PLAIN_NAME.test(table.name)) return unlistedTable(JSON.stringify(title), 'fails');

@@ -28,7 +28,10 @@ export interface StepwiseLoad {
   /** The families in which the present tables are replaced or deleted. */
   readonly families: readonly TableFamily[];
   readonly tables: readonly Table[];
-  /** Whether packets pass a present table of this name. If not, a spare table may still be at work. */
+  /**
+   * Whether packets pass a present table of this name. If not, the spare table of an interrupted load may still be
+   * filtering them.
+   */
   readonly isInUse: boolean;
 }
 

@@ -1,6 +1,6 @@
 /**
- * What the kernel has of one of tsflannel's tables, whichever agent wrote it. Features use this instead of searching
- * nft's text. They need it only before an agent's first write, and after a refused one. Pure.
+ * What the kernel has of one of tsflannel's tables, whichever agent wrote it. Features use this class instead of
+ * searching nft's text, and only before an agent's first write or after a failed write. Pure.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { type NftChain, parseNftRuleset } from './nft-chains.ts';

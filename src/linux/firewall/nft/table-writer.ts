@@ -63,7 +63,7 @@ type Write =
       readonly commands: readonly string[];
       readonly hooks: Known['hooks'];
     }
-  /** Replaces the whole table. `carryOver` is the script that restores what packets have recorded. */
+  /** Replaces the whole table. `carryOver` is the script that restores the set elements that packets have added. */
   | { readonly kind: 'replace'; readonly table: Table; readonly carryOver?: string };
 
 /** Stands for an unknown version. It equals no version, not even itself. */
@@ -99,7 +99,7 @@ export class TableWriter {
     }
   }
 
-  /** Takes note of one of our transactions that has changed only what packets record. */
+  /** Counts one of our own transactions on a set that packets fill, so that it is not taken for a foreign change. */
   noteRecordChange(family: TableFamily): void {
     const known = this.#known.get(family);
     if (known !== undefined) this.#known.set(family, { ...known, version: known.version + 1 });

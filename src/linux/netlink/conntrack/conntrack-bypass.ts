@@ -1,5 +1,5 @@
 /**
- * Repairs the entries of TCP connections that have partly bypassed conntrack. Its record of their sequence
+ * Repairs the entries of TCP connections that have partly bypassed conntrack. Conntrack's record of their sequence
  * numbers is stale, which has four effects:
  *
  * - Later packets are outside the window, and so invalid. The flag `liberal` turns that check off for one entry.
@@ -107,8 +107,9 @@ function isOpen({ tcpState }: ConntrackEntry): boolean {
 }
 
 /**
- * Whether an established entry has only the short timeout for unacknowledged data. One within the timeout of
- * `close` does not count: some kernels give that to an entry that a reset has left established.
+ * Whether an established entry has only the short timeout for unacknowledged data. An entry whose timeout is within
+ * that of `close` does not count: some kernels give this timeout to a connection that was reset, yet leave its state
+ * established.
  */
 function expiresEarly({ tcpState, timeout }: ConntrackEntry, timeouts: TcpTimeouts): boolean {
   if (tcpState !== TCP_STATE.established || timeout === null) return false;

@@ -28,7 +28,10 @@ export const CTA_PROTOINFO_TCP = 1;
 export const CTA_PROTOINFO_TCP_STATE = 1;
 const CTA_PROTOINFO_TCP_FLAGS_ORIGINAL = 4;
 const CTA_PROTOINFO_TCP_FLAGS_REPLY = 5;
-/** IP_CT_TCP_FLAG_*. A picked-up entry is liberal from the start, and has seen no SYN with the window scale. */
+/**
+ * IP_CT_TCP_FLAG_*. An entry that began in mid-connection has `liberal` (no window checks) but not `windowScale`, which
+ * takes a SYN.
+ */
 const TCP_FLAG = { windowScale: 0x1, liberal: 0x8 } as const;
 const HEADER_BYTES = 4;
 const ICMP_ECHO_REQUEST = 8;
@@ -130,7 +133,10 @@ export function lookupRequest(key: string): Request {
   return { type: CT_MSG.get, flags: 0, write: (writer) => writer.raw(Buffer.from(key, 'latin1')) };
 }
 
-/** The request that creates the entry of an open TCP connection. The window is unknown, so the entry is liberal. */
+/**
+ * The request that creates the entry of an open TCP connection. The TCP window is unknown, so window checks are turned
+ * off (`liberal`).
+ */
 export function establishedEntryRequest(fromClient: Tuple, timeoutSeconds: number): Request {
   const flagsAndMask = Uint8Array.of(TCP_FLAG.liberal, TCP_FLAG.liberal);
   return entryRequest(CT_MSG.new, NLM_F.create | NLM_F.exclusive | NLM_F.ack, fromClient, (writer) => {

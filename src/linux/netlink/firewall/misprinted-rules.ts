@@ -1,9 +1,9 @@
 /**
- * Finds the native rules that iptables-nft prints wrongly and without a warning. It leaves out sets, maps, most
- * fields of TCP and UDP, and the index of an interface that has gone. It takes any comparison of addresses or of
- * ICMP's type for equality, and keeps only the last test of a field. Its output does not show that, so the
- * kernel's expressions are read. Up to 1.8.7 it also leaves out native tests of ports, marks and all other
- * fields but addresses, interfaces and the protocol. Those versions write such tests as extensions themselves.
+ * Finds the native rules that iptables-nft prints wrongly and without a warning. It leaves out sets, maps, most fields
+ * of TCP and UDP, and the index of an interface that has gone. It takes any comparison of addresses or of ICMP's type
+ * for equality, and keeps only the last test of a field. Its output does not show that, so the kernel's expressions are
+ * read. Up to 1.8.7 it also leaves out native tests of ports, marks and all other fields but addresses, interfaces and
+ * the protocol. Those versions write their own such tests as extensions, so a native one comes from another program.
  */
 import { setImmediate } from 'node:timers/promises';
 import { serial } from '../../../lib/async/serial.ts';

@@ -129,12 +129,11 @@ export function* dump(
 }
 
 /**
- * The size of a dump of about 2,000 ranges, above which they count as many. nft needs as long to fetch that
- * many as to start.
+ * The dump size above which ranges count as many: about 2,000, which take nft as long to fetch as it takes to start.
  */
 const FEW_RANGES_BYTES_MAX = 80_000;
 
-/** Finds out whether named sets hold many ranges, without reading them all. Once they do, that result stays. */
+/** Finds out whether named sets hold many ranges, without reading them all. Once true, the result stays true. */
 export class ManyRanges {
   readonly #socket = new NetlinkSocket(NETLINK_NETFILTER);
   #isFound = false;

@@ -40,10 +40,10 @@ export class PacketLog {
   readonly #onPacket: (packet: LoggedPacket) => void;
 
   /**
-   * Opens a socket in the network namespace of the calling thread. The bytes of a packet are
-   * valid during the call of `onPacket` only. Throws a NetlinkError, EPERM if another program reads the group.
-   * The socket is kept in the descriptor store as `storedAs`, unless that is null. An inherited one
-   * delivers the packets that wait in it.
+   * Opens a socket in the network namespace of the calling thread. The bytes of a packet are valid during the call of
+   * `onPacket` only. Throws a NetlinkError, EPERM if another program reads the group. The socket is kept in systemd's
+   * descriptor store as `storedAs`, unless that is null. A socket inherited from that store delivers the packets that
+   * are waiting in it.
    */
   constructor(group: number, onPacket: (packet: LoggedPacket) => void, storedAs: string | null) {
     this.#onPacket = onPacket;
@@ -54,7 +54,8 @@ export class PacketLog {
     };
     this.#socket = new NetlinkSocket(NETLINK_NETFILTER, setUp, inherited);
     if (storedAs !== null) descriptorStore.put(storedAs, this.#socket.fd);
-    // Other I/O comes first, such as the event of a container that has just started.
+    // Waiting packets are delivered from the event loop, so that other I/O, such as a container's start event, comes
+    // first.
     this.#socket.listen([], () => this.#deliver());
   }
 

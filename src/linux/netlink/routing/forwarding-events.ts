@@ -10,7 +10,7 @@ const { link, ipv4Route, ipv6Route, ipv4Rule, ipv6Rule } = RTNLGRP;
 const GROUPS = [link, RTNLGRP_TC, ipv4Route, ipv6Route, ipv4Rule, ipv6Rule];
 const TC_TYPES: readonly number[] = Object.values(RTM_TC);
 
-/** What has changed. If neither field says anything, it was a route or a routing rule. */
+/** What has changed. If `hasLinkChanged` is false and `trafficControlOf` is empty, it was a route or a routing rule. */
 export interface ForwardingChange {
   readonly hasLinkChanged: boolean;
   /** The interfaces whose qdiscs or filters have changed; `all` if events were lost. */

@@ -1,6 +1,6 @@
 /**
- * Tells when a setting of this network namespace changes: any for all interfaces, such as the reverse path filter, and
- * forwarding or proxy ARP of a single one. It does not say what the setting is now.
+ * Tells when a network sysctl of this namespace changes: any in `conf/all`, such as the reverse path filter, or
+ * forwarding or proxy ARP of a single interface. It does not say what the setting is now.
  */
 
 import { attributes, type Message } from '../codec.ts';
@@ -54,6 +54,6 @@ function isRelevant({ type, data }: Message): boolean {
   const index = found.get(NETCONFA_IFINDEX);
   if (index?.length === 4 && readU32.call(index, 0) === IFINDEX_ALL) return true;
 
-  // A change names one setting. A new interface, as of every container, is announced with all of them.
+  // A real change names one setting. Ignore the event for a new interface, such as a container's, which names them all.
   return found.has(NETCONFA_FORWARDING) !== found.has(NETCONFA_PROXY_NEIGH);
 }
