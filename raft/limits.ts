@@ -18,8 +18,8 @@ export const LEARNER_HEARTBEAT_MS = 1_000;
 /** Beyond this many learners a cluster is large, and the option `manyLearnersHeartbeatMs` applies. */
 export const FEW_LEARNERS_MAX = 32;
 /**
- * A leader steps down for a learner whose term is at most this far ahead. A former candidate is ahead by the elections that it
- * began alone, and pre-vote keeps those to a few.
+ * A leader steps down for a learner whose term is at most this far ahead. A voter that was demoted while it campaigned
+ * can be ahead, but pre-vote limits that to a few terms.
  */
 export const LEARNER_TERM_STEP_MAX = 1_000;
 /**
@@ -28,13 +28,13 @@ export const LEARNER_TERM_STEP_MAX = 1_000;
  */
 export const LEARNER_TERM_PAUSE_TIMEOUTS = 30;
 /**
- * Most terms that a replica skips for a sender whose promotion it may have missed. That is more than a cluster uses in a year,
- * even beside a faulty learner.
+ * The largest term increase that a replica accepts from a non-voter, whose promotion it may have missed. A cluster uses
+ * fewer terms in a year, even with a faulty learner.
  */
 export const UNLISTED_TERM_STEP_MAX: number = 2 ** 32;
 /**
- * The highest term from which a recovery continues; above it, the new cluster counts terms from the start. No
- * cluster reaches this term by elections.
+ * The highest term that is carried over in a recovery from a lost quorum; above it, the new cluster counts terms from
+ * the start. No cluster reaches this term by elections.
  */
 export const RECOVERED_TERM_MAX: number = 2 ** 52;
 
@@ -57,7 +57,7 @@ export const MAX_FRAME_BYTES: number = 16 << 20;
  * and so do its snapshot and any snapshot that is being received.
  */
 export const MAX_SNAPSHOT_BYTES: number = 256 << 20;
-/** Largest snapshot that the disk and network formats can hold. The state may overshoot MAX_SNAPSHOT_BYTES. */
+/** Largest snapshot that the disk and network formats can hold. A snapshot may be larger than MAX_SNAPSHOT_BYTES. */
 export const SNAPSHOT_FORMAT_BYTES_MAX: number = 2 ** 32 - 1;
 /** Shortest interval at which a leader measures a state that has reached its size limit, to see if it has shrunk. */
 export const STATE_MEASURED_MS = 10_000;
@@ -143,10 +143,13 @@ export const HANDSHAKE_TIMEOUT_MS = 5_000;
  * once the TCP connection is open.
  */
 export const QUEUED_HANDSHAKE_TIMEOUT_MS = 120_000;
-/** With `hasManyPeers`, the time in each turn of the event loop for peers of low priority. Far below HEARTBEAT_MS. */
+/**
+ * With the transport option `hasManyPeers`, the time that each turn of the event loop may spend on peers of low
+ * priority, such as learners. Far below HEARTBEAT_MS.
+ */
 export const LOW_PRIORITY_MS_PER_TURN = 20;
 /**
- * Most tasks that may wait in the TurnQueue. At this limit, Raft messages to peers of low priority are
+ * Most tasks that may wait in transport/turn-queue.ts. At this limit, Raft messages to peers of low priority are
  * dropped.
  */
 export const LOW_PRIORITY_TASKS_MAX: number = 4 * MAX_CONFIGURATION_REPLICAS;
@@ -156,8 +159,9 @@ export const LOW_PRIORITY_TASKS_MAX: number = 4 * MAX_CONFIGURATION_REPLICAS;
  */
 export const UNPROVEN_CONNECTIONS_MAX = 64;
 /**
- * Most connections that wait in the kernel for a replica that starts with `hasManyPeers`. In a longer queue, callers time out
- * before their turn, and still cost a handshake each. Beyond the limit, TCP repeats the attempt at no cost to this host.
+ * The listen backlog of a replica that starts with `hasManyPeers`. In a longer queue, callers would time out before
+ * they are accepted, and still cost a handshake each. When the queue is full, the caller's TCP retries at no cost to
+ * this host.
  */
 export const ACCEPT_QUEUE_MAX = 64;
 /** Most sessions of callers that are not replicas. At the limit a new session closes the oldest idle session. */
@@ -208,8 +212,8 @@ export const LONG_BACKOFF_MS_MAX = 60_000;
 /** The longest backoff for a peer that connects by itself and has never accepted a connection, as behind NAT. */
 export const INBOUND_PEER_BACKOFF_MS_MAX: number = 10 * 60 * 1_000;
 /**
- * The rate limit for our own connection attempts. Hundreds of handshakes that begin together also end together, all after
- * HANDSHAKE_TIMEOUT_MS, and again at every further attempt.
+ * The rate limit for our own connection attempts. Hundreds of simultaneous handshakes would slow each other down until
+ * all time out, and the same would happen at every retry.
  */
 export const DIALS = { burst: 16, intervalMs: 20 } as const;
 /**
@@ -275,8 +279,9 @@ export const PEER_STABLE_MS = 10_000;
 export const PEER_DEAD_MS: number = 10 * 60 * 1_000;
 
 /**
- * The fence file (storage/fence.ts) is synced at once for a new term or vote, otherwise after this many writes or
- * FENCE_SYNC_MS. This bounds the writes that a power cut can lose unnoticed on a disk that ignores syncs.
+ * The fence file, which records the latest database write (storage/fence.ts), is synced at once for a new term or vote,
+ * otherwise after this many writes or FENCE_SYNC_MS. This bounds the writes that a power cut can lose unnoticed on a
+ * disk that ignores syncs.
  */
 export const FENCE_SYNC_WRITES = 64;
 export const FENCE_SYNC_MS = 1_000;

@@ -145,9 +145,9 @@ export function tickCandidate(replica: ReplicaState, role: CandidateRole): void 
 }
 
 /**
- * True if the election goes on after its timeout. Only a split vote needs a new term, and it shows as a
- * rejection; lost requests are repeated anyway. The wait ends after two stall timeouts: one for the
- * candidate's write of its vote, and one for the voters' writes that follow it.
+ * True if the election goes on after its timeout. While no voter has rejected the candidate, the vote is not split and
+ * a new term would not help; lost requests are repeated anyway. The wait is limited to two slow disk writes: the
+ * candidate's own vote, and then the voters' votes.
  */
 function awaitsVotes({ now, options }: ReplicaState, role: CandidateRole): boolean {
   const isRejected = [...role.votes.values()].includes(false);

@@ -35,9 +35,9 @@ export interface RaftOptions {
    */
   readonly manyLearnersHeartbeatMs?: number;
   /**
-   * Sends a learner committed entries only, in one request at a time. An entry then costs one request where
-   * it cost two, and a busy leader sends larger requests instead of more. For clusters with hundreds of
-   * learners; off by default.
+   * Sends a learner committed entries only, in one request at a time. The commit index then arrives with the entries
+   * instead of in a second request, and a busy leader sends larger requests instead of more. For clusters with hundreds
+   * of learners; off by default.
    */
   readonly batchesForLearners?: boolean;
   /**

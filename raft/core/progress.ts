@@ -119,7 +119,7 @@ export class Progress {
   heartbeatAt: number;
   /** Since when the peer is a voter under this leader; null for a learner. */
   voterSince: number | null = null;
-  /** The heartbeat interval of a peer that is one of many learners; otherwise undefined. */
+  /** The longer heartbeat interval of a learner in a large cluster; undefined for other peers. */
   slowHeartbeatMs: number | undefined;
   /** The sequence number of the latest heartbeat to which the peer has responded. */
   answeredSequence = 0;
@@ -235,9 +235,9 @@ export class Progress {
   }
 
   /**
-   * Restarts the timer of a snapshot transfer. While a reported gap is open, the timer is short, even if
-   * other chunks have arrived. A transfer that rests for too long looks like a stall: the leader would step
-   * down, and the next leader would start over with its own snapshot.
+   * Restarts the timer of a snapshot transfer. The timer is short while the peer is known to lack a chunk, even if
+   * other chunks have arrived. A long pause would count as stalled replication: the leader would step down, and the
+   * next leader would start over with its own snapshot.
    */
   #awaitChunks({ hasGap }: SnapshotState, now: number): void {
     this.#retransmitAt = now + (hasGap ? this.#options.retransmitMsInitial : this.#options.snapshotRetryMs);

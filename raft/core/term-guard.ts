@@ -3,9 +3,9 @@
  * adopts any later term. One wrong number on a learner's disk would then depose the leader, spread to all
  * voters, and could use up the range of terms.
  *
- * Two legitimate cases forbid ignoring all such terms. A voter that was demoted during its campaign returns
- * as a learner with a later term, and follows no leader until that leader has caught up with it. And a
- * replica that has missed a promotion sees requests from a leader that it still lists as a learner.
+ * But the terms of non-voters cannot all be ignored. A voter that was demoted during its campaign returns as a learner
+ * with a later term, and follows no leader until the leader's term is at least as high. And a replica that has missed a
+ * promotion sees requests from a leader that it still lists as a learner.
  */
 import { LEARNER_TERM_PAUSE_TIMEOUTS, LEARNER_TERM_STEP_MAX, UNLISTED_TERM_STEP_MAX } from '../limits.ts';
 import { isVoter } from './membership.ts';

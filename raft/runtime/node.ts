@@ -102,7 +102,9 @@ export class RaftNode<Result> implements AsyncDisposable {
   #waiting: Persist[] = [];
   /** The write in progress. Never rejects. */
   #writing: Promise<void> | null = null;
-  /** The write of the peers' disk positions that is in progress. Never rejects. */
+  /**
+   * The save in progress of the peers' disk positions, which reveal a peer whose disk was rolled back. Never rejects.
+   */
   #remembering: Promise<void> | null = null;
   /**
    * The peers' disk positions that wait to be saved. Newer positions replace them, so that no queue grows on a

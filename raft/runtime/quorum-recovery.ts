@@ -90,8 +90,8 @@ export function replay<Result>({ snapshot, entries }: Survivor, machine: StateMa
 
 /**
  * The initial state of a cluster whose only voter is `id`: a snapshot at `last` with the state `data`. `id` must never
- * have been used. `term` is the highest term that any survivor has seen; the new cluster starts in a later one.
- * If a fault has nearly used up the terms, it starts in the first ones again.
+ * have been used. `term` is the highest term that any survivor has seen; the new cluster starts in a later one. If a
+ * fault has nearly used up the terms, the new cluster counts terms from the start again.
  */
 export function oneVoterState(last: EntryId, term: Term, id: ReplicaId, data: Uint8Array): InitialState {
   assert(last.index > 0, 'cannot recover from an empty log');

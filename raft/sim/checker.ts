@@ -25,7 +25,7 @@ import type { Recovered } from '../storage/storage.ts';
 import { LogMirror } from './log-mirror.ts';
 import { check, extend, isQuorum, type Prefix, SafetyLedger } from './safety-ledger.ts';
 
-/** What a replica says about itself after a step. */
+/** The role, term and log position that a replica's core reports after a step. */
 type Claim = Omit<RaftSummary, 'leader' | 'applied'>;
 
 /** The checker's record of one replica process, from its start to its crash. */

@@ -1,6 +1,7 @@
 /**
- * The content of a simulated disk, in the format of the real database and its fence file (storage/fence.ts), and the
- * faults that change it. Loading must either return what was written or report the damage.
+ * The content of a simulated disk, in the format of the real database and its fence file (a separate record of the
+ * latest write; storage/fence.ts), and the faults that change it. Loading must either return what was written or report
+ * the damage.
  *
  * Faults are injected only where the format promises to detect them. Raft does not survive losses that nobody can
  * detect.
@@ -46,7 +47,7 @@ export class SimulatedDatabase {
   #syncedFenceFile: Buffer = Buffer.alloc(FENCE_BYTES);
   #slot = 0;
   #unsyncedSlots = 0;
-  /** True after a power cut, until the next write. The fence may be behind the database then. */
+  /** True after a power cut, until the next write. The fence may then lack the newest writes. */
   #wasCut = false;
 
   constructor(replica: ReplicaId, initial: InitialState) {

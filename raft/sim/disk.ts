@@ -83,7 +83,7 @@ export class SimulatedDisk {
     return !this.#lost && !this.#broken;
   }
 
-  /** The disk's position; NO_POSITION without a database. */
+  /** The disk's position: its write count and term. NO_POSITION without a database. */
   get position(): DiskPosition {
     return this.#database?.position ?? NO_POSITION;
   }
@@ -235,8 +235,8 @@ export class SimulatedDisk {
   }
 
   /**
-   * The number of syncs that a write takes. A new term or vote is synced twice: in the database, and in its
-   * fence file.
+   * The number of syncs that a write takes. A new term or vote is synced twice: in the database, and in the separate
+   * file that records the latest write (storage/fence.ts).
    */
   #syncs({ batch }: Group): number {
     const { term, vote } = this.storage.hardState;

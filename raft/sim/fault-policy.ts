@@ -36,7 +36,7 @@ export class FaultPolicy {
 
   /**
    * True if every voter is bound to refuse `victim` once its disk is rolled back to its copy, because the voter has
-   * stored a later disk position of `victim`. All voters must qualify, because any of them may
+   * stored a later disk position (write count and term) of `victim`. All voters must qualify, because any of them may
    * be asked for a vote or may count an acknowledgement.
    */
   mustRefuse(victim: ReplicaId): boolean {

@@ -1,7 +1,7 @@
 /**
- * Checks that voters can refuse a voter whose disk is rolled back to an earlier copy. If a voter was in contact with a
- * disk's owner after the owner had written past the copy, and then had time to save, it must have the owner's later
- * position on its own disk. Contact is judged from the state of processes and links alone, not from what the replicas
+ * Checks that voters can refuse a voter whose disk is rolled back to an earlier copy. Say that A's disk is copied, and
+ * A writes more. If voter B is then in contact with A, and has time to save, B's disk must hold A's later position
+ * (write count and term). Contact is judged from the state of processes and links alone, not from what the replicas
  * remember, so a replica that fails to report or save a position causes a violation.
  */
 import { isVoter } from '../core/membership.ts';

@@ -72,7 +72,7 @@ const CONVERGENCE_MS = 60_000;
 const SNAPSHOTS_IN_TURN = 4;
 /**
  * The time that replicas with slow disks get to elect a leader, as a number of consecutive syncs. An election takes
- * four, and votes may split several times.
+ * four syncs, and votes may split several times.
  */
 const SLOW_ELECTION_SYNCS = 60;
 const STEPS_A_TICK_MAX = 50;
@@ -242,7 +242,7 @@ class Simulation {
 
   /**
    * Checks that a leader that reaches only one voter (the bridge) is replaced, while all other replicas reach each
-   * other. Their election succeeds only after the bridge stops getting heartbeats, so the leader must step down.
+   * other. The bridge refuses to vote while it gets heartbeats, so the leader must step down by itself.
    */
   #bridgePhase(electionMs: number): void {
     const old = this.#agreedLeader();

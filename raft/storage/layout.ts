@@ -131,8 +131,8 @@ export class Layout implements StoredLog {
 
   /**
    * Puts and deletes the records that `batch` changes. Returns what the database holds once the write is durable; the
-   * fence must record this before any answer is sent. Throws an InvariantError, before anything reaches `to`, if the
-   * batch contradicts the log.
+   * fence file (fence.ts) must record this before any answer is sent. Throws an InvariantError, before anything reaches
+   * `to`, if the batch contradicts the log.
    */
   stage(batch: PersistBatch, to: RecordSink): DurableState {
     const plan = planWrite(this, batch, this.#snapshotIndex);

@@ -1,6 +1,7 @@
 /**
- * Opens the files of a Raft database: LevelDB's own and the fence file beside them. First verifies LevelDB's tables,
- * because a damaged table can abort the process. Tells damage apart from other errors, such as a lock or a full disk.
+ * Opens the files of a Raft database: LevelDB's own, and the fence file, which records the latest write to reveal lost
+ * ones. First verifies LevelDB's tables, because a damaged table can abort the process. Tells damage apart from other
+ * errors, such as a lock or a full disk.
  */
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -85,10 +86,11 @@ async function readFence(directory: string): Promise<Buffer> {
   );
 }
 
-/** Puts the kept files back, if there are any. Throws if another process may have the database open. */
+/** Restores any files preserved from before the database was opened. Throws if another process may have it open. */
 export async function restoreOriginals(directory: string, originals: OriginalFiles): Promise<void> {
   if (!(await originals.areKept())) return;
-  // With these options LevelDB takes its lock, and then always fails because of one of them.
+  // Test LevelDB's lock without opening the database: these options make the open fail right after it has taken the
+  // lock.
   await new Level(directory, { createIfMissing: false, errorIfExists: true }).open().catch((cause) => {
     const error = openError(directory, cause);
     if (!/create_if_missing|error_if_exists/.test(error.message)) throw error;

@@ -4,8 +4,9 @@
  *
  * Each write is one LevelDB chained batch with `sync`, so it is atomic, and no unsynced write can survive a later
  * synced one. Truncated entries are deleted one by one in that batch, because LevelDB's `clear` is neither atomic nor
- * synced, so a crash could bring them back. The fence (fence.ts) is written after the batch and before the write
- * resolves. A database that fails verification is never repaired: `close` leaves its files as `open` found them.
+ * synced, so a crash could bring them back. The fence, a separate record of the latest write (fence.ts), is written
+ * after the batch and before the write resolves. A database that fails verification is never repaired: `close` leaves
+ * its files as `open` found them.
  */
 import { existsSync } from 'node:fs';
 import { mkdir, readFile } from 'node:fs/promises';

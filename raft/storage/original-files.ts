@@ -3,8 +3,8 @@
  * them, even if it has skipped parts that were damaged or could not be read. So the files first get hard links in a
  * subdirectory, from which a start that fails puts them back.
  *
- * The subdirectory's name has a digest of the fence file, which every successful start rewrites. So the links of an
- * interrupted start are used only if the database has not been used since, by any version.
+ * The subdirectory's name contains a digest of the fence file (fence.ts), which every successful start rewrites. So the
+ * links of an interrupted start are used only if the database has not been used since, by any version.
  */
 import { createHash } from 'node:crypto';
 import { copyFile, link, mkdir, open, readdir, rename, rm } from 'node:fs/promises';
@@ -48,7 +48,7 @@ export class OriginalFiles {
       await duplicate(join(this.#directory, name), join(this.#incomplete, name));
     }
     await syncDirectory(this.#incomplete);
-    // LevelDB syncs this directory before it deletes a file.
+    // The rename needs no sync here: LevelDB syncs the database's directory before it deletes a file.
     await rename(this.#incomplete, this.#path);
   }
 

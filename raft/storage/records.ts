@@ -87,7 +87,7 @@ export interface StateRecord {
 }
 
 export interface SeenRecord {
-  /** How often this record has been written. The fence holds the same count, which reveals a lost record. */
+  /** How often this record has been written. A copy outside LevelDB (fence.ts) reveals a lost record. */
   readonly sequence: number;
   readonly seen: PeerPositions;
 }

@@ -75,8 +75,8 @@ export interface AcceptorOptions {
 interface Unproven {
   readonly socket: Socket;
   /**
-   * The peers' disk positions as known before the TLS handshake. The caller writes its hello later, so a lower position
-   * in the hello proves a rollback.
+   * The peers' disk positions (write count and term) as known before the TLS handshake. The caller writes its hello
+   * later, so a lower position in the hello proves that its disk was rolled back.
    */
   seen: PeerPositions;
   timeoutMs: number;
@@ -208,8 +208,8 @@ export class Acceptor {
         return;
       }
       this.#options.log('session-refused', { from, claimed: hello.replica, ...explain(hello, refusal) });
-      // Send no refusal while halted: this replica misses new members, and must not make them believe that
-      // they were removed.
+      // A halted replica takes no part in Raft, so it does not learn of new members. Send no refusal, or such a member
+      // would believe that it was removed.
       if (halted !== undefined && refusal.reason === 'identity') return stream.destroy(null);
       stream.write(FRAME.refused, encodeRefusal(refusal));
       stream.onFrame = () => undefined;

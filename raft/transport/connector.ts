@@ -147,7 +147,8 @@ export class Connector {
   /**
    * True if attempts to dial peers of low priority must wait: an attempt has begun in this turn of the event loop, or
    * HANDSHAKES_MAX are under way. After a slow turn, many attempts are due together, and their handshakes would make
-   * the next turn slower still. A write to the disk takes several turns, and Node accepts only one connection in each.
+   * the next turn slower still. Slow turns delay disk writes, which take several turns, and incoming connections, of
+   * which Node accepts one per turn.
    */
   get #isCongested(): boolean {
     return this.#hasDialledInTurn || this.#handshaking.size >= HANDSHAKES_MAX;
@@ -198,8 +199,8 @@ export class Connector {
         if (!owner.mayConnect(replica, endpoint.host))
           throw new TransportError('unreachable', 'new sessions are not accepted right now');
         if (seen !== undefined && isBehind(hello.position, seen)) {
-          // Tell the peer now: it may be unable to dial this replica, and would then keep writing until it
-          // passes the check.
+          // Tell the peer now that it was rolled back. It may be unable to dial this replica, and would otherwise keep
+          // writing until its write count passes the check.
           stream.write(FRAME.refused, encodeRefusal({ reason: 'rolled-back', seen }));
           this.#settings.onPeerRolledBack?.(replica);
           throw new TransportError('untrusted', describeRollback(replica, hello.position, seen));
@@ -219,9 +220,9 @@ export class Connector {
   }
 
   /**
-   * Reports a peer's refusal if it says that this replica is no member, or proves that its disk was rolled
-   * back. `position` is the disk position in the refused hello, because later writes do not bring back the
-   * lost ones.
+   * Reports a peer's refusal if it says that this replica is no member, or proves that its disk was rolled back.
+   * `position` is the disk position that our refused hello had: the current one may have grown since, although the lost
+   * writes are still missing.
    */
   handleRefusal(witness: Witness, refusal: Refusal, position: DiskPosition): void {
     const by = witness.replica;

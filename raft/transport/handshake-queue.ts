@@ -1,15 +1,17 @@
 /**
- * The callers that wait for their TLS handshake. A caller offers to wait by the server name in its first message, which
- * arrives before any costly step. Other callers, such as voters and joining hosts, never get here.
+ * The callers that wait for their TLS handshake. A caller offers to wait by sending WAITING_SERVER_NAME as the SNI of
+ * its ClientHello, which arrives before any costly step. Other callers, such as voters and joining hosts, never get
+ * here.
  *
- * Each handshake begins behind the work of the open sessions, so a replica takes on peers only as fast as it serves them.
+ * Handshakes wait in the same TurnQueue as the work of the open sessions, so a replica accepts new peers only as fast
+ * as it can serve them.
  */
 import type { TurnQueue } from './turn-queue.ts';
 
 /** The TLS server name of a caller that waits its turn. Versions without this queue ignore it. */
 export const WAITING_SERVER_NAME = 'queue.invalid';
 
-/** How many handshakes join the work of the open sessions at a time. */
+/** How many handshakes are added to the TurnQueue at a time. */
 export const HANDSHAKES_PER_BATCH = 16;
 /** How many connections may be accepted between two batches, so that a flood cannot stop the queue. */
 export const ACCEPTS_PER_BATCH = 256;

@@ -169,14 +169,14 @@ export class PeerLink {
     else if (this.session?.isClosed !== false) this.#redialer?.soon();
   }
 
-  /** Pings the sessions, or dials without backoff if there is none. A place in the peer's queue is kept. */
+  /** Pings the sessions. Without one, dials at once, unless an attempt waits in the peer's handshake queue. */
   checkSession(): void {
     this.#failures.clear();
     if (this.session === undefined && this.#waitsAt === undefined) this.#redialer?.restart();
     for (const session of this.#sessions.all) session.verifyAlive();
   }
 
-  /** Closes the sessions and drops the keys. A peer is dialled again. */
+  /** Closes the sessions and drops the datagram keys. The replica is dialled again if `isPeer` is true. */
   disconnect(): void {
     this.#options.datagrams.forget(this.replica);
     this.#sessions.closeAll();

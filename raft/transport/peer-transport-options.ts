@@ -26,15 +26,17 @@ export interface PeerTransportOptions {
   /**
    * Whether the replicas that connect by themselves get a low priority; false by default. Attempts to dial them then
    * have a queue of their own, start one in each turn of the event loop, wait while 16 handshakes are under way, and
-   * back off to a minute. True at `listen` also shortens the queue of incoming connections. Their messages and requests
-   * get 20 ms in each turn of the event loop, so that they delay neither the other replicas nor the disk.
+   * back off to a minute. If true when `listen` is called, it also shortens the listen backlog. The messages and
+   * requests of those replicas get 20 ms in each turn of the event loop, so that they delay neither the other replicas
+   * nor the disk.
    */
   readonly hasManyPeers?: () => boolean;
   /**
-   * True if this replica is one of hundreds that dial `replica`; false by default. It then lets other callers go first, and
-   * waits up to two minutes for its handshake instead of five seconds. An address at which a handshake has failed is left alone
-   * for up to a minute. The other replica should have `hasManyPeers`, which makes room for all its peers to wait.
-   * While any of them waits there, its requests to those without a session fail at once.
+   * True if this replica is one of hundreds that dial `replica`; false by default. This replica then lets other callers
+   * go first, and waits up to two minutes for its handshake instead of five seconds. An address at which a handshake
+   * has failed is left alone for up to a minute. The other replica should have `hasManyPeers`, which makes room for all
+   * its peers to wait. While any peer waits, the other replica's requests to low-priority peers without a session fail
+   * at once.
    */
   readonly waitsItsTurn?: (replica: ReplicaId) => boolean;
   /**
@@ -44,8 +46,9 @@ export interface PeerTransportOptions {
    */
   readonly backoffFactor?: () => number;
   /**
-   * True for a replica whose messages should all take the TLS session; by default they take datagrams. For rare messages
-   * that is cheaper than keeping both ways tested. A leader that sends its heartbeats as datagrams still gets datagrams.
+   * True for a replica whose messages should all take the TLS session; by default they take datagrams. For rare
+   * messages, that is cheaper than probing the UDP path as well. A leader that sends its heartbeats as datagrams still
+   * gets datagrams.
    */
   readonly prefersSession?: (replica: ReplicaId) => boolean;
   /**

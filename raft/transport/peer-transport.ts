@@ -204,8 +204,8 @@ export class PeerTransport implements Transport {
   }
 
   /**
-   * Handles news that the network to a peer has failed or is back. Closes its session unless that responds
-   * within a second, because TCP's backoff outlasts an outage by many seconds. Without one, connects now.
+   * Handles news that the network to a peer has failed or is back. Closes the session unless the peer responds within a
+   * second, because TCP's backoff outlasts an outage by many seconds. Without a session, connects now.
    */
   checkSession(replica: ReplicaId): void {
     this.#links.get(replica)?.checkSession();
@@ -359,8 +359,9 @@ export class PeerTransport implements Transport {
   }
 
   /**
-   * Records the write sequence that a peer reports. Other callers are ignored: if this replica was rolled back,
-   * it may give the id of such a caller to a new host.
+   * Records the write count that a peer reports for its disk. Replicas not named in `setPeers` are ignored: if this
+   * replica was rolled back, it may assign such a replica's id again, and would then refuse the new host for its lower
+   * count.
    */
   #observe(replica: ReplicaId, writeSequence: number): void {
     if (this.#links.get(replica)?.isPeer) this.#seen.observe(replica, { ...NO_POSITION, writeSequence });

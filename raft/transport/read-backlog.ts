@@ -20,7 +20,7 @@ export class ReadBacklog {
     this.#endOfTurn ??= setImmediate(() => this.#endTurn());
   }
 
-  /** The time up to which all datagrams that arrived have been read. An acknowledgement is missing only as of this time. */
+  /** The time up to which all arrived datagrams have been read. Acknowledgements time out against this time. */
   readUpToMs(nowMs: number): number {
     const hasBacklog = this.#wasLastTurnFull || this.#isTurnFull;
     return hasBacklog ? Math.max(this.#emptyMs, nowMs - BACKLOG_MS_MAX) : nowMs;

@@ -23,7 +23,7 @@ export interface RedialerOptions {
   readonly dial: (attempt: number, signal: AbortSignal) => Promise<void>;
   /** Whether the peer dials this replica whenever it can. */
   readonly connectsByItself?: () => boolean;
-  /** Whether the peer is among many peers that connect by themselves. */
+  /** Whether the peer has low priority, because it is one of many peers that dial this replica anyway. */
   readonly hasLowPriority?: () => boolean;
   readonly backoffFactor?: (() => number) | undefined;
   /** Whether the last attempt has shown that the peer runs, but is too busy for a handshake. */
@@ -50,7 +50,7 @@ export class Redialer {
   #attempt: Promise<void> | null = null;
   #attemptStartMs = 0;
   #attempts = 0;
-  /** The attempt that has last opened a session. */
+  /** The number of the last attempt that opened a session, which selects the address that worked. */
   #lastGood = 0;
   /** Failures since the last stable session. */
   #failures = 0;

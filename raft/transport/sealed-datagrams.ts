@@ -25,7 +25,7 @@ interface PeerChannel {
   readonly path: DatagramPath;
   address: DatagramAddress | null;
   heardMs: number | null;
-  /** The result of `path.isPeersTurn` at the last tick. */
+  /** Whether, at the last tick, an acknowledgement could still come with the peer's next datagram. */
   isPeersTurn: boolean;
   /** Messages to send at the end of this turn. */
   queue: Uint8Array[];
@@ -169,8 +169,8 @@ export class SealedDatagrams {
   }
 
   /**
-   * Whether the path to a peer must be probed. If the peer gets no datagrams, that is so only while the path
-   * is still suspect from earlier use.
+   * Whether the path to a peer must be probed. A peer whose messages all take the TLS session is probed only while its
+   * path is blocked or an earlier datagram is unacknowledged.
    */
   #needsProbes({ peer, path }: PeerChannel): boolean {
     return path.isSuspect || this.#options.isSessionOnly?.(peer) !== true;

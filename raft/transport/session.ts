@@ -65,9 +65,11 @@ const OUTCOME = { ok: 0, error: 1 } as const;
 const ERROR_BYTES_MAX = 1_024;
 /** How long the other side has to respond to the ping from `verifyAlive` before the session is closed. */
 const ALIVE_CHECK_MS = 1_000;
-/** How often the other side gets a pong while its frames wait their turn here. One of them may be a ping. */
+/**
+ * The interval of unrequested pongs while received frames wait in the TurnQueue, because one of those may be a ping.
+ */
 const BUSY_PONG_MS = 2_000;
-/** A new write sequence is sent with a ping if no frame has carried one for this long. */
+/** A ping reports this replica's new count of disk writes if no frame has carried the count for this long. */
 const WRITE_REPORT_MS: number = 2 * SESSION_PING_MS;
 
 interface PendingRequest {
@@ -98,7 +100,7 @@ export class Session {
   #lastRequestMs: number = performance.now();
   /** When the last check of `verifyAlive` began. */
   #checkedMs = Number.NEGATIVE_INFINITY;
-  /** True while a check waits for the end of the stream's backlog. */
+  /** True while `verifyAlive` waits until the stream has read its backlog. */
   #isCheckDue = false;
   #pingedMs = Number.NEGATIVE_INFINITY;
   /**
@@ -241,8 +243,8 @@ export class Session {
   }
 
   /**
-   * Pings the other side, and closes the session unless any bytes arrive within ALIVE_CHECK_MS. The bytes of a backlog
-   * may be older than the reason for the check, so the check begins after them.
+   * Pings the other side, and closes the session unless any bytes arrive within ALIVE_CHECK_MS. Unread bytes may have
+   * arrived before the connection failed, so the check begins only after they are read.
    */
   verifyAlive(): void {
     this.#isCheckDue = this.#stream.hasBacklog;
@@ -273,7 +275,7 @@ export class Session {
     this.#stream.write(FRAME.message, this.#reportWriteSequence(), bytes);
   }
 
-  /** Returns the write sequence for a frame that is about to be sent. Only replicas learn it. */
+  /** Encodes this replica's count of disk writes for an outgoing frame. Empty in an anonymous session. */
   #reportWriteSequence(): Uint8Array {
     if (this.replica === null) return new Uint8Array();
     this.#sentSequence = this.#options.writeSequence();

@@ -20,10 +20,7 @@ export class FrameStream {
   onClose: (error: Error | null) => void = () => undefined;
   /** Called when `hasBacklog` has become false. */
   onCaughtUp: () => void = () => undefined;
-  /**
-   * When bytes were last read, in monotonic milliseconds. After a backlog, they have arrived earlier than
-   * that.
-   */
+  /** When bytes were last read, in monotonic milliseconds. They may have arrived earlier, if reading was paused. */
   lastHeardMs: number = performance.now();
   /** Returns the queue in which received frames wait their turn; null handles them at once. */
   turns: () => TurnQueue | null = () => null;
@@ -141,7 +138,8 @@ export class FrameStream {
   #close(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    // The last frame may still wait its turn, and may be the report of a rollback.
+    // Handle the frames that still wait in the TurnQueue: the last one may report that this replica's disk was rolled
+    // back.
     this.#handleFrames();
     this.onClose(this.#error);
   }

@@ -45,7 +45,8 @@ export class TurnQueue {
     this.#isEndPlanned = false;
     this.#startedMs = null;
     if (this.#waiting.length === 0) return;
-    // Node settles promises between two callbacks. With a callback for each task, that time counts too.
+    // Use one callback for each task: Node settles promises between callbacks, so a task's promise handlers count
+    // toward the time limit too.
     const count = Math.min(this.#waiting.length, TASKS_PER_TURN);
     for (let planned = 0; planned < count; planned += 1) setImmediate(() => this.#runNext());
     this.#planEnd();
