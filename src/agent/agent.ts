@@ -1,6 +1,7 @@
 /**
- * One running agent, which has three parts: the host's network, the cluster that supplies its leases, and the
- * extras that follow both. This file connects the parts, starts them in order and stops them in reverse.
+ * One running agent, which has three parts: the host's network, the cluster that supplies its leases, and the extras
+ * (further features, such as DNS and policies). This file connects the parts, starts them in order and stops them in
+ * reverse.
  */
 
 import type { WireguardKeys } from '../cluster/certificates/wireguard-keys.ts';
@@ -59,8 +60,8 @@ export class Agent implements RunningAgent {
     const { dataDir, log } = resources.start;
     await storeOptions(resources);
 
-    // A recovery starts a new epoch with a new CA. The old CA's key must not stay on this host's disk, but a
-    // failure to delete it is no reason to stop the agent.
+    // A recovery from a lost quorum starts a new epoch (generation) of the cluster, with a new CA. The old CA's key
+    // must not stay on this host's disk, but a failure to delete it is no reason to stop the agent.
     await removeOtherEpochs(dataDir, member.membership.epoch).catch((error: unknown) => {
       log.error(
         'old-epoch-not-removed',
@@ -97,8 +98,8 @@ export class Agent implements RunningAgent {
     this.stopped.catch(() => undefined); // a rejection before the caller waits would end the process
 
     this.#runner = new ExtraRunner(this, resources, (error) => {
-      // A fatal extra has failed. Stop requesting container lists at once: other hosts take such a request as
-      // proof that this host still enforces policies for the listed containers.
+      // An extra that the agent cannot run without has failed. Stop requesting container lists at once: other hosts
+      // take such a request as proof that this host still enforces policies for the listed containers.
       void this.cluster.lists.close();
       this.#readiness.stop(error);
       resources.disqualification.abort(error);
@@ -143,7 +144,7 @@ export class Agent implements RunningAgent {
 
   /** Stops the agent within 5 s. Routes and firewall rules stay in the kernel. Idempotent. */
   async stop(): Promise<void> {
-    // Otherwise the log would call the problems of a closed part resolved.
+    // Close the status watch first, or it would log the problems of each closed part as resolved.
     void this.#statusWatch?.close();
     this.#stopping ??= this.#parts.close().finally(() => {
       this.#readiness.stop();

@@ -122,9 +122,9 @@ async function launch<R>(
 }
 
 /**
- * Adds the next step to the error for a data directory that is marked as rolled back or copied. Finding that
- * step queries other hosts, so the agent must have stopped first: the voters would otherwise take its
- * sessions for those of a running original.
+ * Adds recovery advice to the error for a data directory that was found to be rolled back or copied. The advice comes
+ * from querying other hosts, so the agent must have stopped first: otherwise the voters would see its sessions, and
+ * report that the original of this copy is running.
  */
 async function withRecoveryPlan(error: unknown, { start, system }: HostResources): Promise<unknown> {
   if (!isAboutMark(error)) return error;
@@ -139,8 +139,8 @@ function isAboutMark(error: unknown): error is TsflannelError {
 }
 
 /**
- * The command line's handle on a started agent. If the agent finds that its data directory was rolled back or
- * copied, this stops it, and rejects `ready` and `stopped` with the error that has the next step.
+ * The command line's handle on a started agent. If the agent finds that its data directory was rolled back or copied,
+ * this stops it, and rejects `ready` and `stopped` with an error that has the recovery advice.
  */
 function running<R extends Ready>(
   agent: Agent,
@@ -155,7 +155,7 @@ function running<R extends Ready>(
   });
   stopped.catch(() => undefined); // a rejection before the caller waits would end the process
 
-  // Stopping the agent also rejects `agent.ready`. That error must not hide the one about the mark.
+  // Stopping the agent also rejects `agent.ready`. That error must not hide the one about the rollback or copy.
   const ready = agent.ready.then(whenReady).catch((error: unknown) => mark ?? Promise.reject(error));
   return { ready, stopped, stop: () => agent.stop() };
 }

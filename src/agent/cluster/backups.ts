@@ -1,8 +1,8 @@
 /**
  * Keeps copies of the cluster's state on the disk of each host, in the file format of `snapshot save`, in case all
  * databases are lost. A copy is made soon after the start, after changes of members, leases or configuration, before a
- * change that a user may want to undo, and once a day. The newest 24 stay, ordered by epoch and log index because
- * clocks may be wrong.
+ * change that a user may want to undo, and once a day. The newest 24 stay, ordered by epoch (which each cluster
+ * recovery raises) and log index because clocks may be wrong.
  */
 
 import { readdir, rm } from 'node:fs/promises';
@@ -101,8 +101,9 @@ export class Backups implements AsyncDisposable {
   }
 
   /**
-   * Backs up the state that a snapshot from the only voter has just replaced. If that voter was rolled back and has
-   * taken writes since, its snapshot may arrive before any comparison of histories can notice.
+   * Backs up the state that a snapshot from the only voter has just replaced. If that voter's disk was rolled back, the
+   * replaced state may be the last copy of the lost changes, and the snapshot may arrive before the rollback is
+   * detected.
    */
   #keepReplacedState(): void {
     const { state, counters, raft } = this.#options.replica;

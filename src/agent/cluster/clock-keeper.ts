@@ -1,6 +1,7 @@
 /**
- * Sets this host's cluster clock by each new leader, and writes checkpoints of it: after it was set, every ten minutes,
- * and when the agent stops. None of this adds to the log, unless the leader runs an older version.
+ * Synchronises this host's copy of the cluster time with each new leader, and saves it to clock.json: after each
+ * synchronisation, every ten minutes, and when the agent stops. None of this adds to the Raft log, unless the leader
+ * runs an older version.
  */
 import type { Replica } from '../../cluster/replica/replica.ts';
 import { Worker } from '../../lib/async/worker.ts';
@@ -9,8 +10,8 @@ import { type Log, reportTo } from '../../lib/logging/log.ts';
 import { saveClock } from '../membership/clock-file.ts';
 
 /**
- * The interval of checkpoints. It bounds the drift between hosts, and the running time that is lost if a power cut also
- * resets the wall clock.
+ * The interval at which the time is synchronised and saved. It bounds the drift between hosts, and the running time
+ * that is lost if a power cut also resets the wall clock.
  */
 const INTERVAL_MS = 10 * 60_000;
 const RETRY_MS = 1_000;

@@ -40,7 +40,7 @@ export interface ClusterMemberOptions {
   readonly network: HostNetwork;
   readonly keys: WireguardKeys;
   readonly respond: Querier['respond'];
-  /** Called after a change of the replicated state. The next two follow its leases, and other hosts' container lists. */
+  /** Called after a change of, in this order: the replicated state, the leases, other hosts' container lists. */
   readonly onLog: () => void;
   readonly onLeases: () => void;
   readonly onLists: () => void;
@@ -85,7 +85,7 @@ export class ClusterMember implements Querier {
     this.respond = options.respond;
     this.membership = member.membership;
 
-    // The reasons for a missing replica come first: a command that needs one shows the first problem.
+    // The reasons for a missing replica come first: a command that needs the replica shows only the first problem.
     this.#parts.report(() => this.#diskRecovery.problem);
     this.#parts.report(() => this.#membershipProblem());
     this.#parts.report(() => this.leaseError && problemFromError(this.leaseError));
@@ -204,7 +204,7 @@ export class ClusterMember implements Querier {
       this.#damagedDatabase?.start((replica, membership) => this.#attach(replica, membership));
   }
 
-  /** Serves other members through this replica, which may be halted. Called once for each replica. */
+  /** Serves other members' queries through this replica, even if Raft is halted. Called once for each replica. */
   #connect(replica: Replica): void {
     this.connectedReplica = replica;
     replica.hostViewer = this.respond;

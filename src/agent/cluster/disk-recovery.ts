@@ -3,7 +3,8 @@
  * acknowledges nothing. The halted replica keeps its sessions. Once there is room, a new one starts from what
  * is on the disk, exactly as after a restart of the agent. Meanwhile routes stay as they were last known.
  *
- * A replica that a leader with another history has halted starts again in the same way, once that leader is disconnected.
+ * A replica also halts if the leader's log contradicts its own committed entries. It is restarted in the same way, once
+ * that leader is disconnected.
  */
 import { statfs } from 'node:fs/promises';
 import { problem } from '../../api/problems/catalogue.ts';
@@ -60,8 +61,8 @@ export class DiskRecovery {
   }
 
   /**
-   * Restarts a replica that a leader with another history has halted, once that leader is disconnected. The remaining
-   * voters may need the replica for their quorum.
+   * Restarts a replica that has halted because a leader's log contradicts its own, once that leader is disconnected.
+   * The remaining voters may need the replica for their quorum.
    */
   restartAfterConflict(replica: Replica): void {
     const check = (): void => {
@@ -93,7 +94,7 @@ export class DiskRecovery {
     );
     if (member.replica instanceof DiskFault) return this.#worker.wake(RETRY_MS);
     await former?.close(); // it is still open if the database has turned out to be damaged
-    // The new replica may have failed already, and the next run then closes it.
+    // Keep a newer fault: the new replica may have failed already, and the next `#restart` then closes it.
     if (this.#fault === fault) this.#fault = null;
     if (fault !== null) log.info('disk-recovered', `The data directory ${dataDir} can be written again.`);
     attach(member);

@@ -17,7 +17,7 @@ import { type Ip, parseIp } from '../../lib/net/ip.ts';
 
 const INTERVAL_MS = 1_000;
 const ASK_MS = 2_000;
-/** How long no path to a connected member may work before the interface is suspect. A starting peer needs less. */
+/** How long all paths to a connected member must be down to suspect the interface. Longer than a peer's start. */
 const PATIENCE_MS = 5_000;
 const ASKED_MAX = 5;
 
@@ -39,7 +39,7 @@ export function startInterfaceRecovery({ replica, watcher, dataPlane, log }: Par
     if (watcher.selection !== null && !hasWaited) return;
     suspectSinceMs = null;
     const observers = connected.filter((member) => replica.trust.counts('own-address', member));
-    // Any member may object to giving up an interface that exists.
+    // Before an existing interface is given up, also ask untrusted members: a differing response prevents the change.
     const objectors = watcher.selection === null ? [] : [...cutOff, ...connected];
     const asked = [...new Set([...observers.slice(0, 1), ...objectors, ...observers])].slice(0, ASKED_MAX);
     const seen = await Promise.all(

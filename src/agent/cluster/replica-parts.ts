@@ -1,6 +1,6 @@
 /**
- * Starts what runs beside the lease holder for as long as a replica does: certificates, backups, the leader's duties,
- * and the watches for restored and absent hosts. A reader of the main job can skip all of it.
+ * Starts the background tasks that run for as long as the replica does: certificate renewal, backups, the leader's
+ * duties, and the detection of rolled-back and absent hosts. The lease itself is kept in cluster-member.ts.
  */
 
 import { problem } from '../../api/problems/catalogue.ts';
@@ -32,13 +32,13 @@ export interface ReplicaPartsOptions {
   readonly network: HostNetwork;
   readonly replica: Replica;
   readonly membership: Membership;
-  /** Takes a backup, if the part for that is running. */
+  /** Takes a backup now, if `Backups` is running. */
   readonly takeBackup: () => void;
   /** Called when another host has said at which address it sees this one. */
   readonly onObservedAddress: () => void;
 }
 
-/** Adds the parts and their problems to `parts`. Returns the two that others use. */
+/** Starts the tasks, and adds them and their problems to `parts`. Returns the two that the caller uses. */
 export function startReplicaParts(
   parts: Parts,
   { resources, network, replica, membership, takeBackup, onObservedAddress }: ReplicaPartsOptions,

@@ -52,7 +52,9 @@ export interface JoinOptions extends StartOptions {
   readonly contacts: readonly Contact[];
   /** The role to join with; null for the role that the token gives. */
   readonly role: MemberRole | null;
-  /** Set on an ephemeral host that the cluster has removed: it joins again, in place of its stored membership. */
+  /**
+   * Set on an ephemeral host that the cluster has removed. The host joins again, and replaces its stored membership.
+   */
   readonly hasExpired?: true;
   /** The lease to ask for: at most one subnet of each address family. */
   readonly subnets: readonly Cidr[];
@@ -131,7 +133,7 @@ export interface Launcher {
 export interface TeardownOptions extends Directories {
   /** Whether the data directory is deleted, too. */
   readonly purge: boolean;
-  /** Set if the program is about to be removed, so that no advice may need it. */
+  /** Set if the program is about to be removed, so that messages do not suggest tsflannel commands. */
   readonly isUninstalling?: true;
   readonly log: Log;
 }
@@ -166,7 +168,7 @@ export interface Survey {
   readonly lastTerm: number;
   readonly lastIndex: number;
   readonly commitIndex: number;
-  /** The last log entry that the new epoch would keep. */
+  /** The last log entry that the new epoch (the cluster after the recovery) would keep. */
   readonly keptIndex: number;
   /** How many log entries not known to be committed the new epoch would keep. `dropped` counts those it would drop. */
   readonly keptUncommitted: number;

@@ -42,7 +42,7 @@ export async function serveControl(runDir: string, api: AgentApi, log: Log): Pro
 
   const fd = bindPrivateSocket(path);
   const server = await serveHttp({ fd }, (request, response) => void handle(api, log, request, response));
-  // The path is unlinked only once, because the next agent's socket may have it by a second call.
+  // Unlink the path only once: by a second `close`, the next agent may have created its socket there.
   let closed: Promise<void> | undefined;
   const close = (): Promise<void> => (closed ??= unlinkAndClose(path, server));
   return { port: 0, close, [Symbol.asyncDispose]: close };

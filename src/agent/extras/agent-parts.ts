@@ -1,4 +1,7 @@
-/** The three parts of an agent, and what the extras offer to each other and to the operations. */
+/**
+ * The three parts of an agent: its network, its cluster membership, and its extras (further features, such as DNS).
+ * Also what the extras offer to each other and to commands.
+ */
 
 import type { Applications } from '../../api/applications.ts';
 import type { Problem } from '../../api/status.ts';

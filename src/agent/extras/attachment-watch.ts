@@ -18,7 +18,10 @@ import type { LocalParts } from './agent-parts.ts';
 
 /** The pause after an event, in which the interface watcher reads the change. */
 const SETTLE_MS = 250;
-/** How long a port must be missing. A runtime removes the veth of a container before it reports the disconnection. */
+/**
+ * How long a container's bridge port must be missing before that is reported. A runtime removes the veth before it
+ * reports the disconnection.
+ */
 const GRACE_MS = { looseVeth: SETTLE_MS, removedVeth: 3_000 } as const;
 const CHECK_MS = 30_000;
 /** How long a recheck waits for the first list of containers. A runtime that hangs has a problem of its own. */
@@ -92,7 +95,8 @@ async function findSuspects({ network, extras: { engine } }: LocalParts): Promis
     const stack = system.readNetworkStack(attachment);
     if (stack === null) return [];
     if (stack.addresses.includes(attachment.address)) return { ...attachment, graceMs: GRACE_MS.looseVeth };
-    // The process of a sandbox may be in another namespace than its veth.
+    // Count a missing address only if the bridge lacks ports too: a sandboxed container's process may be in another
+    // network namespace than its veth.
     return attachment.lacksPorts ? { ...attachment, graceMs: GRACE_MS.removedVeth } : [];
   });
 }

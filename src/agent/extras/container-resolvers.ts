@@ -1,6 +1,7 @@
 /**
  * Tracks the DNS servers that `--egress internet` has to permit. resolvers.json in the run directory passes them on to
- * the next agent, and exists while a container runs on a named network or a confined bridge.
+ * the next agent, and exists while a container runs on a named network, or on the bridge of a Compose project whose
+ * egress is limited.
  */
 
 import { join } from 'node:path';
@@ -50,7 +51,7 @@ export class ContainerResolvers implements AsyncDisposable {
   #sources: Sources | null = null;
   #history: ResolverHistory;
   #daemonArguments: readonly string[] = [];
-  /** The connection to the run of Docker from which `#daemonArguments` were read. */
+  /** The connection to the dockerd process whose command line is in `#daemonArguments`. */
   #argumentsOf: EngineWatcher['client'] = null;
 
   /** Opens the tracker with the previous agent's resolvers.json. A file that cannot be read counts as missing. */
@@ -83,7 +84,7 @@ export class ContainerResolvers implements AsyncDisposable {
     this.#worker.wake();
   }
 
-  /** The servers that containers get now, and those that running containers on a confined network have got earlier. */
+  /** The DNS servers that new containers get, and those that running containers with limited egress got earlier. */
   permitted(): readonly Ip[] {
     this.#observe();
     this.wake();
@@ -134,7 +135,7 @@ export class ContainerResolvers implements AsyncDisposable {
 
   async #readArguments({ engine, onChange }: Sources): Promise<void> {
     const { client } = engine;
-    // A Docker that is starting runs containers before it takes a connection.
+    // Also read them while Docker starts, because it runs containers before it accepts API connections.
     const isStarting = client === null && !engine.isCurrent;
     if (!isStarting && (client === null || client === this.#argumentsOf)) return;
     const before = this.#daemonArguments;

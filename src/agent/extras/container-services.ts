@@ -1,4 +1,7 @@
-/** Connects the catalog of containers to its inputs, and lets commands wait until the extras that follow it are up to date. */
+/**
+ * Connects the catalog (this host's view of all hosts' containers) to its inputs. Lets commands wait until the extras
+ * (features such as DNS and policies) have applied it.
+ */
 
 import { setTimeout as delay } from 'node:timers/promises';
 import { problem } from '../../api/problems/catalogue.ts';
@@ -24,11 +27,11 @@ import { queryAll, queryHost } from '../cluster/queries/query-host.ts';
 import type { RunningExtras } from './agent-parts.ts';
 import type { ExtraContext, Hooks } from './extra.ts';
 
-/** How long the last list of a host that shuts down gets to reach the other hosts and the log. */
+/** How long a host that shuts down waits for its final container list to reach the other hosts and the Raft log. */
 const LAST_LIST_MS = 1_000;
 /** How long the kernel's events for a new bridge port are collected. */
 const PORTS_MS = 200;
-/** The longest waits for the runtime of one host, and for the lists of all. */
+/** The longest waits for this host's container runtime, and for the container lists of all hosts. */
 const RUNTIME_MS = 2_000;
 const LISTS_MS = 3_000;
 
@@ -133,8 +136,8 @@ export class ContainerServices {
   }
 
   /**
-   * Resolves when the host's programs can use service addresses, unless Docker runs already. Its log drivers connect as
-   * it starts, and a container stays stopped if that fails.
+   * Resolves when the host's programs can use service addresses, unless Docker runs already. Docker's log drivers may
+   * connect to a service as Docker starts, and a container stays stopped if that fails.
    */
   async #prepareHostAccess(): Promise<void> {
     const { engine, balancer } = this.#extras;
@@ -145,7 +148,10 @@ export class ContainerServices {
     if (engine.state === null) await balancer?.flush();
   }
 
-  /** Resolves with whether the policies of the local log were applied, and the log has this host's identities. */
+  /**
+   * Resolves with whether the policies of the local log were applied, and the log has the identities by which policies
+   * match this host's containers.
+   */
   async flushPolicies(): Promise<boolean> {
     this.#keeper.refresh();
     if (!(await this.#extras.enforcer?.flush()) || this.#failure.aborted) return false;
@@ -186,7 +192,9 @@ export class ContainerServices {
     parts.add({ close: unsubscribe });
   }
 
-  /** Sends this host's list to the other hosts directly. The announcers write it into the log. */
+  /**
+   * Sends this host's container list directly to the other hosts. services/announce/ also writes it into the Raft log.
+   */
   #publish(): void {
     const state = this.#cluster.connectedReplica?.state;
     const list = state && listAtLevel(this.catalog, state.featureLevel);

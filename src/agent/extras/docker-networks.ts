@@ -2,8 +2,9 @@
  * Keeps a Docker network on this host for each named network, and tells the cluster when a removed one is gone.
  * src/runtime/networks/network-plan.ts decides what to change.
  *
- * A stopped Docker keeps its networks, and cannot be told from one that was never installed. So a marker file exists for as
- * long as Docker may have networks of this cluster. Without a running Docker, a removal is confirmed only if it is absent.
+ * A stopped Docker keeps its networks, and cannot be told from one that was never installed. So a marker file exists
+ * for as long as Docker may have networks of this cluster. Without a running Docker, a removal is confirmed only if the
+ * marker file is absent.
  */
 
 import { existsSync } from 'node:fs';
@@ -78,7 +79,7 @@ export function wantedNetworks({
       const { slice, mtu } = here;
       return { network, settings: { slice, mtu }, isAdmitted: admitsSlice(dockerBridges, slice) };
     }
-    // A host without a lease has no slice either, but only until it gets one.
+    // A missing slice (this host's part of the network's range) is final only if the host has a lease.
     const isImpossible =
       here?.state === 'conflict' ||
       here?.state === 'closed' ||
@@ -97,7 +98,7 @@ export class DockerNetworks implements AsyncDisposable {
   readonly #confirmer: Worker;
   /** The recent changes of each network, by `backoffKey`. */
   readonly #backoffs = new Map<string, Backoff>();
-  /** The removed networks that Docker no longer has. Set only between changes, when no creation is under way. */
+  /** The removed networks that Docker no longer has. Updated only while no network is being created. */
   #gone: readonly string[] = [];
 
   constructor(options: DockerNetworksOptions) {
@@ -143,7 +144,7 @@ export class DockerNetworks implements AsyncDisposable {
     const plan = plans.find((one) => one.id === id);
     if (plan === undefined) return undefined;
     const state = this.#stateOf(plan);
-    // A network that fails without a problem of its own is blocked by an earlier one of its name.
+    // A network without a problem of its own may be blocked by an older network with the same name.
     const related = [plan, ...plans.filter(({ name }) => name === plan.name)];
     const [cause] = state === 'ready' ? [] : related.flatMap((one) => this.#problemsOf(one));
     const misplaced =
@@ -234,7 +235,7 @@ export class DockerNetworks implements AsyncDisposable {
     const docker = this.#docker();
     if (docker === null) return;
     if (managedNetworks(clusterId, docker.networks).length > 0) await setMarker('named', markerPath, true);
-    // While a network is wanted, Docker may have stopped between its creation and the next read.
+    // Keep the marker while any network is wanted: Docker may have created it, and stopped before it was listed.
     else if (wanted()?.every(({ network }) => isRemoved(network)))
       await setMarker('named', markerPath, false);
   }

@@ -1,6 +1,6 @@
 /**
- * Keeps what Docker's unit and daemon.json say of its next start, and where a Docker that does not respond
- * listens. Reads them every minute, and for a `status` after a change.
+ * Checks Docker's unit and daemon.json for problems at its next start, and whether an unreachable Docker listens on
+ * another socket. Runs every minute, and for `status` if the files have changed.
  */
 
 import { isDeepStrictEqual } from 'node:util';
@@ -54,7 +54,7 @@ export class DockerStartWatch extends PeriodicCheck {
   }
 
   /**
-   * Whether the last result still holds. A result with a problem never does, because that also depends on whether
+   * Whether the last result still holds. A result with a problem is never reused, because it also depends on whether
    * Docker runs.
    */
   #isCurrent(): boolean {

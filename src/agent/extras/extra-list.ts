@@ -55,7 +55,7 @@ const announcePorts = announcing(PORT_ANNOUNCEMENT, (log, text) => log.warn('por
 
 /**
  * All extras by stage. They start and get events in this order, and stop in reverse. An extra may rely only on earlier
- * fatal extras.
+ * extras with `isFatal`, because any other may be down.
  */
 export const EXTRAS: Readonly<Record<'before routes' | 'after routes', readonly ExtraDefinition[]>> = {
   'before routes': [
@@ -69,7 +69,8 @@ export const EXTRAS: Readonly<Record<'before routes' | 'after routes', readonly 
   ],
   'after routes': [
     { name: 'container catalog', start: startCatalog, isFatal: true },
-    // Permissions come first, so that the other extras rarely lead a client to a container that still drops it.
+    // Policies are updated first, so that DNS and the balancer rarely lead a client to a container whose filter still
+    // drops its packets.
     { name: 'policies', start: startPolicies, isFatal: true },
     { name: 'identities', start: announceIdentities, isFatal: true },
     { name: 'name announcements', start: announceNames },
@@ -287,7 +288,7 @@ function startLastLists({ cluster, resources: { start }, log, parts, provide }: 
   return follow(provide('lastLists', parts.add(lastLists)));
 }
 
-/** The extra that writes one part of this host's list into the log. */
+/** The extra that writes one part of this host's container list, such as its DNS names, into the Raft log. */
 function announcing(
   announcement: Announcement,
   warn: (log: Log, text: string) => void,

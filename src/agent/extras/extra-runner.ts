@@ -1,4 +1,4 @@
-/** Starts the extras of extra-list.ts, and passes each event to them in the order of that list. */
+/** Starts the extras (features beyond routing) of extra-list.ts, and passes each event to them in list order. */
 
 import type { Problem } from '../../api/status.ts';
 import { NOT_STRICT } from '../../dataplane/firewall/strict-forwarding.ts';

@@ -1,6 +1,7 @@
 /**
- * Runs one extra, so that its exceptions reach nothing else. An extra that throws is closed, which leaves its kernel state as
- * a stopped agent does, and is started again after a backoff. A Worker that fails retries by itself, and is only reported.
+ * Runs one extra (a feature beyond routing, such as DNS), so that its exceptions reach nothing else. An extra that
+ * throws is closed, which leaves its kernel state as a stopped agent does, and is started again after a backoff. A
+ * Worker that fails retries by itself, and is only reported.
  */
 
 import { problem } from '../../api/problems/catalogue.ts';
@@ -27,7 +28,7 @@ export interface Hooks {
   onEngine?(): unknown;
   onEngineEvent?(event: EngineEvent): unknown;
   onCatalog?(catalog: Catalog): unknown;
-  /** Local containers may have new bridge ports, which the catalog does not show. */
+  /** Local containers may have new bridge ports, which `onCatalog` does not report. */
   onBridgePorts?(): unknown;
   /** Prepares the extra for the first container. The agent is not ready until the returned promise has settled. */
   beforeReady?(): unknown;
@@ -41,7 +42,7 @@ export type Notify = (call: (hooks: Hooks) => unknown) => void;
 export interface ExtraContext extends AgentParts {
   readonly resources: HostResources;
   readonly log: Log;
-  /** Takes whatever has to be closed or reports problems. */
+  /** The extra adds to this whatever has to be closed with it, or reports problems. */
   readonly parts: Parts;
   /** Offers a value to operations and to other extras for as long as this extra runs, and returns the value. */
   readonly provide: <K extends keyof ProvidedExtras, T extends ProvidedExtras[K]>(field: K, value: T) => T;

@@ -77,8 +77,8 @@ function moveOfDocker0({ network, extras }: LocalParts): Docker0Move {
 }
 
 /**
- * Reports pods whose configuration `leave` has removed. A host that has never left is skipped, because its runtime may read a
- * folder that the agent does not know.
+ * Reports pods whose CNI configuration `leave` has removed. A host that has never left a cluster is skipped, because
+ * its runtime may read a CNI folder that the agent does not know.
  */
 export function missingCniProblems(agent: LocalParts, dataDir: string): readonly Problem[] {
   const { system, dataPlane, cni } = agent.network;
@@ -107,7 +107,7 @@ function isDockerStopped({ network, extras: { engine, dockerStart } }: LocalPart
   const bridges = bridgeRanges(network.watcher.interfaces, subnets);
   const hasSubnet = bridges.some(({ bridge }) => DOCKER_BRIDGES.includes(bridge));
   const getsSubnet = subnets.some((subnet) => subnet === dockerStart?.next?.bip?.subnet);
-  // A Docker that has failed since the boot has created no bridge.
+  // Also check the marker file of the network `tsflannel`: a Docker that has not started since the boot has no bridge.
   const hasNetwork = existsSync(dataFiles(dataDir).managedNetwork);
   return (hasSubnet || getsSubnet || hasNetwork) && installedRuntime(environment) !== null;
 }

@@ -1,4 +1,4 @@
-/** Connects the rules for confined projects to the parts of an agent. */
+/** Starts the firewall rules that limit the outbound traffic of Compose projects (`--egress-projects`). */
 
 import { NetworksBootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
 import { environmentOf } from '../../dataplane/firewall/drivers/restrictions.ts';

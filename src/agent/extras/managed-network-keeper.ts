@@ -60,7 +60,10 @@ export class ManagedNetworkKeeper implements AsyncDisposable {
   readonly #options: ManagedNetworkKeeperOptions;
   readonly #worker: Worker;
   readonly #backoff = new Backoff();
-  /** The connection on which the network was last seen, until it is known to have been pruned. */
+  /**
+   * The Docker connection on which the network was last seen; reset after a prune. If the network vanishes during this
+   * connection, the agent has observed its removal.
+   */
   #seenOn: EngineClient | null = null;
   #removedAtMs = Number.NEGATIVE_INFINITY;
   #isPruned = false;
@@ -113,7 +116,7 @@ export class ManagedNetworkKeeper implements AsyncDisposable {
       if (!signal.aborted) await untilAborted(this.#restore(), signal);
       await untilAborted(engine.refresh(), signal);
     }
-    // No event tells of the end of a pause, of a new lease, or of a marker that the user has deleted.
+    // Poll, because no event tells of the end of a backoff, of a new lease, or of a marker that the user has deleted.
     this.#worker.wake(PAUSE_MS_MIN);
   }
 

@@ -36,7 +36,7 @@ export function resolveAs(
 export function observeQuery(agent: LocalParts, host: HostState, sender: Sender, name: string): Query {
   const { topology, container } = sender;
   const names = agent.extras.services && requireExtra(agent.extras.names, 'DNS');
-  // The queries of a sidecar are its owner's.
+  // A sidecar's DNS queries count as those of the container whose network namespace it shares.
   const owner = topology.endpointsOf(container)[0]?.container ?? container;
   const described = clientOf(agent.extras, topology, owner);
   const client = described && { ...described, dnsServers: upstreamServers(host, sender) };
@@ -97,8 +97,8 @@ function clashOf(
 }
 
 /**
- * A container as a DNS client. `isInternal` comes from the topology, because the catalog does not know that a project's
- * own network is internal too.
+ * A container as a DNS client. `isInternal` comes from the topology, because the DNS server's container list does not
+ * know whether a Compose project's own network is internal.
  */
 function clientOf(
   { names }: RunningExtras,

@@ -1,6 +1,7 @@
 /**
  * Converts between a Node's annotations and its lease, in the format that flannel reads and writes. tsflannel adds
- * `LinkMTU` to the backend data. A returning flannel erases that field, so it also tells which program a node runs. Pure.
+ * `LinkMTU` to the backend data. flanneld erases that field when a node goes back to it, so the field also tells which
+ * program a node runs. Pure.
  */
 import { createHash } from 'node:crypto';
 import { type Lease, toClusterTime, type VxlanData } from '../../cluster/state/leases/lease.ts';
@@ -108,7 +109,7 @@ export function readLease(node: KubeNode, config: NetworkConfig): NodeLease {
     expiresAt: NEVER,
   };
   const runsFlannel = linkMtu === undefined;
-  // A returning flannel leaves the annotation, and would not update it.
+  // Ignore `source-ips` on a node that has gone back to flannel, which neither removes nor updates it.
   const sourceIps = runsFlannel || config.Encryption ? [] : readSourceIps(annotations, config);
   return {
     name,
@@ -161,8 +162,8 @@ export function readAddress(annotations: Annotations, key: Annotation, family: F
 }
 
 /**
- * The addresses from which a Node sends, except any that a pod could have. The Node stays usable then, because NAT may
- * hide that address.
+ * The addresses from which a Node sends. One inside the pod network is left out, but does not make the Node unusable,
+ * because NAT may hide it.
  */
 function readSourceIps(annotations: Annotations, config: NetworkConfig): readonly Ip[] {
   const texts = annotations['source-ips']?.split(',') ?? [];
@@ -290,8 +291,8 @@ export function withAnnouncement(
 }
 
 /**
- * The tunnel's fields of `backend-data`. A returning flannel finds its MAC only if `VtepMAC` is the last field and the
- * only string.
+ * The tunnel's fields of `backend-data`. If the node goes back to flannel, flanneld finds its MAC only if `VtepMAC` is
+ * the last field and the only string.
  */
 function tunnelData(own: Announcement, config: NetworkConfig, family: Family): object {
   const { Backend: backend, WireGuard: wireguard } = config;

@@ -61,8 +61,8 @@ function encryptionWouldEnd(text: string, fix: string): UserError {
 }
 
 /**
- * flannel's backend on this Node, if it may have encrypted. For a new Node, the backends of the others, if flannel has
- * encrypted them all.
+ * The flannel backends that may have encrypted traffic until now: this Node's or, for a new Node, those of all other
+ * Nodes. Empty if any examined Node has no such backend.
  */
 function formerBackends({ node, nodes, wasServed }: SwitchFacts): readonly string[] {
   if (!isAnnotated(node) && wasServed) return [];

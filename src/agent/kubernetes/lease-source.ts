@@ -88,7 +88,7 @@ export class LeaseSource {
    */
   async start(): Promise<void> {
     const { cache, watcher, kernel } = this.#resources;
-    // flanneld has run since the last agent, and may know of later Nodes.
+    // Discard the cached leases if flanneld has run since they were written: it may have routes to newer Nodes.
     const isOutdated = cache.leases !== null && (await hasFlanneldReturned(kernel, cache.leases));
     await cache.store(isOutdated ? null : cache.leases);
     watcher.onChange(() => this.#worker.wake());

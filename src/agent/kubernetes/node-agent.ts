@@ -1,6 +1,7 @@
 /**
  * The agent of `--kube-subnet-mgr`: the host's network, with leases from the Kubernetes API. It has no Raft replica, no
- * extras, and no data that outlasts a reboot. This file connects its parts, starts them in order and stops them in reverse.
+ * container features such as DNS, and no data that outlasts a reboot. This file connects its parts, starts them in
+ * order and stops them in reverse.
  */
 
 import { inTermsOf } from '../../api/problems/catalogue.ts';
@@ -150,7 +151,7 @@ export class NodeAgent implements Running<Ready> {
     const check = (): void => {
       if (this.#isReady()) return;
       const problems = [...this.#source.problems, ...this.#network.problems];
-      // The first node of a deliberate change of the backend differs from all others, which blocks no start.
+      // Ignore `backend-mismatch`: when the backend is changed on purpose, the first node differs from all others.
       const error = problems.find(
         ({ severity, code }) => severity === 'error' && code !== 'backend-mismatch',
       );

@@ -61,7 +61,7 @@ export function reusableLeases(
   return { config: cached, own, publicIps, peers, ...keptOfFlannel(settings) };
 }
 
-/** The options that change the desired state. They are stored with the leases, so that `doctor` and `down` know them. */
+/** The options that keep flannel's MTU and firewall rules. Stored with the leases, for `doctor` and `down`. */
 export function keptOfFlannel(
   settings: KubeSettings,
 ): Pick<NodeLeases, 'keepsFlannelMtu' | 'keepsFlannelRules'> {

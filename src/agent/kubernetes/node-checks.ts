@@ -10,7 +10,7 @@ import { hasReadOnlySysctls, sysctlProblems } from './node-sysctls.ts';
 import { PodBridge } from './pod-bridge.ts';
 import { wideNetworkProblems } from './wide-network.ts';
 
-/** The interval of the checks. Reports check at once, so it matters only for the log. */
+/** The interval of the checks. It matters only for the log, because `status` runs the checks itself. */
 const INTERVAL_MS = 30_000;
 
 export class NodeChecks extends PeriodicCheck {
@@ -37,7 +37,7 @@ export class NodeChecks extends PeriodicCheck {
     const { cni, dataPlane } = this.#network;
     const { firewallConfig } = dataPlane;
     const problems: Problem[] = [...(await wideNetworkProblems(this.#resources))];
-    // The configuration of another installer may be gone, and the keeper looks only after its own.
+    // Check again whether another installer's CNI configuration is gone: CniKeeper only watches its own file.
     if (dataPlane.ready && !cni.isPublished) await cni.flush();
     if (cni.isPublished) problems.push(...nodeCni.keptFileProblems(cni.plugins, networksOf(config)));
     else problems.push(...nodeCni.foreignFileProblems());

@@ -109,7 +109,8 @@ export class NodeCni {
   }
 
   #isLeftToOthers(): boolean {
-    // With neither a file nor the plugin, the DaemonSet has lost flannel's init containers to the patch of version 0.7.0.
+    // If there is neither a CNI file nor flannel's plugin, the DaemonSet patch of version 0.7.0 has removed flannel's
+    // init containers, so the agent must write the file.
     if (this.#settings.keepsFlannelCni) return this.#files().length > 0 || !this.#lacksPlugin('flannel');
     const next = this.#nextFile();
     if (!this.#options.adoptsFlannel || next === undefined) return false;
@@ -180,7 +181,8 @@ function droppedSettingProblems(
   networks: readonly Cidr[],
 ): readonly Problem[] {
   if (replaced?.network == null) return [];
-  // Neither subnets nor MTU are compared: flannel's plugin also takes the subnet from the lease, and a lower MTU is kept.
+  // Subnets and MTU are never lost, so they are not compared: flannel's plugin also takes the subnet from the lease,
+  // and the agent keeps a lower MTU.
   const dropped = droppedSettings(replaced.network, { subnets: [], networks, mtu: 0 });
   const plugin = foreignPlugin(replaced);
   const settings = plugin === null ? dropped : [...dropped, `type ${plugin}`];

@@ -32,7 +32,7 @@ export interface KubeNode {
   readonly annotations: Annotations;
   /** Whether the condition NetworkUnavailable is missing, true, or still flannel's. */
   readonly needsCondition: boolean;
-  /** False if the condition Ready is False or Unknown. A Node that lacks it has not been found down. */
+  /** False if the condition Ready is False or Unknown. True if the Node lacks that condition. */
   readonly isReady: boolean;
 }
 

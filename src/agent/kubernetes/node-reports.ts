@@ -118,8 +118,8 @@ export class NodeReports {
   }
 
   /**
-   * Whether no peer that should reply has done so since the agent's start, which stops a rollout. A later outage does not
-   * count: it is as likely the peers' fault.
+   * Whether no peer that should reply to probes has done so since the agent's start. That fails the readiness probe,
+   * and so stops a rollout. A later outage does not count: it is as likely the peers' fault.
    */
   awaitsFirstReply(): boolean {
     const { network, source } = this.#node;

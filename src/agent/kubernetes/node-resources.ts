@@ -105,7 +105,7 @@ export async function openNodeResources(
   // A first start fails if nft or iptables does not work. A ready pod would let the rollout go on to all nodes.
   if (leases === null) await network.firewall.check();
   const serverIps = await resolveServer(client.server);
-  // Ending the agent of a node that it already serves would repair nothing.
+  // Check only at the first installation: on a node that an agent already serves, refusing to start would fix nothing.
   if (!nodeCni.hasOwnFile) await requireNarrowNetwork({ ...network, serverIps, config, settings });
   const flannelDevices = await findFlannelDevices(network, config);
   const keyPair = config.Encryption === undefined ? null : await loadKeyPair(system);

@@ -163,7 +163,7 @@ export class NodeWatch {
       );
       for (const node of items) addNode(nodes, this.#knownEqual(node) ?? node);
       if (!metadata.continue) return { nodes, version: metadata.resourceVersion };
-      // The server refuses a version beside the token.
+      // The server refuses `resourceVersion` together with `continue`.
       query.delete('resourceVersion');
       query.set('continue', metadata.continue);
     }

@@ -83,8 +83,8 @@ function announcedAddress({ node, selection, lastLease }: OwnFacts, family: Fami
 }
 
 /**
- * The addresses from which this node sends, where it announces others, such as a floating or second address. None with WireGuard,
- * which knows its peers by their keys.
+ * The source addresses of this node's packets, where they differ from the announced ones, as with a floating IP. None
+ * with WireGuard, which knows its peers by their keys.
  */
 function sourceIps(facts: OwnFacts): readonly Ip[] {
   if (facts.config.Encryption !== undefined) return [];

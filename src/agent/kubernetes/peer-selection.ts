@@ -69,8 +69,8 @@ export function announcedLinks({ lease }: NodeLease, addresses: readonly LinkAdd
 }
 
 /**
- * Drops the source addresses of a peer behind NAT that lie outside `links`. There, a private address may belong to any
- * other host.
+ * Drops the source addresses of a peer behind NAT that lie outside `links`. Outside this node's own links, a private
+ * address may belong to any other host.
  */
 export function withVisibleSources(peer: NodeLease, links: readonly Cidr[]): NodeLease {
   if (!peer.isBehindNat || peer.sourceIps === undefined) return peer;

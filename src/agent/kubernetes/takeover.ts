@@ -27,8 +27,8 @@ export interface KeyPair {
 }
 
 /**
- * The VXLAN devices to take over. Throws TsflannelError (exit 7) if flanneld is seen to run, which a pod cannot see, or if
- * flannel has a device here and `--adopt-flannel` is off.
+ * The VXLAN devices to take over. Throws TsflannelError (exit 7) if flanneld runs (not detectable from inside a pod),
+ * or if flannel has a device here and `--adopt-flannel` is off.
  */
 export async function findFlannelDevices(
   { system, kernel, options }: NetworkResources,

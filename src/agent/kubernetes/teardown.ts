@@ -17,7 +17,7 @@ import { dataFiles } from '../membership/data-directory.ts';
 import { teardown } from '../operations/teardown/down.ts';
 import { nodeCniSettings } from './node-cni.ts';
 
-/** Cleans up after either kind of agent. After a reboot, only its CNI configuration shows that a host was a node. */
+/** Cleans up a Raft member or a Kubernetes node. After a reboot, only its CNI configuration identifies a node. */
 export async function teardownHostOrNode(
   options: TeardownOptions,
   system: System = LINUX,
@@ -27,7 +27,7 @@ export async function teardownHostOrNode(
   const result =
     record === null ? await teardown(options, system) : await teardownNode(options, system, record);
   const files = await removeKeptFile(system.root, nodeCniSettings(record?.cniDir ?? CNI_DIRECTORY, runDir));
-  // The record goes last, so that an interrupted `down` can be repeated.
+  // node.json is deleted last, so that an interrupted `down` can be repeated.
   if (isKubernetesNode(runDir)) await rm(nodeDirectory(runDir), { recursive: true });
   return { removed: [...result.removed, ...files], stays: result.stays };
 }
@@ -39,7 +39,8 @@ async function teardownNode(
 ): Promise<TeardownResult> {
   const dataDir = nodeDirectory(options.runDir);
   const files = dataFiles(dataDir);
-  // Without a copy, no agent has written subnet.env. The stored options would make `teardown` remove flannel's file.
+  // If the copy of subnet.env is missing, no agent has written that file. Delete the stored options, or `teardown`
+  // would remove flannel's subnet.env.
   if (!existsSync(files.subnetFileCopy)) await rm(files.options, { force: true });
   const { removed, stays } = await teardown({ ...options, dataDir, purge: false }, system, nodeId);
   const hadChains = hasFlannelChains && (await removeFlannelRules(system.exec));

@@ -39,7 +39,8 @@ export async function resolveServer(url: string): Promise<readonly Ip[]> {
 export async function requireNarrowNetwork(facts: Facts): Promise<void> {
   const [found] = await wideNetworkProblems(facts);
   if (found !== undefined) throw networkInUse(found.text, found.fix);
-  // Services within the network have just passed the check, and a DNS server may be one of them.
+  // Skip the DNS check if the Services are inside the pod network: they were just found reachable, and the DNS server
+  // may be one of them.
   if (serviceIps(facts).some((address) => networkAround(facts, address) !== undefined)) return;
   const resolver = await findCutOff(facts, readResolverSettings(facts.system.root).resolvers);
   if (resolver === null) return;
@@ -101,6 +102,6 @@ async function staysReachable(
   const routes = (await kernel.foreignRoutes(hostCidr(address))).filter(({ dst }) =>
     cidrCovers(network, dst),
   );
-  // The source check drops replies from within the network that arrive on the node's interface.
+  // tsflannel's ingress filter drops replies from the pod network that arrive on the node's interface.
   return routes.some(({ iface }) => isService || iface !== watcher.selection?.host.iface);
 }

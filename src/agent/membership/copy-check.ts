@@ -1,9 +1,8 @@
 /**
- * Tells a host that has moved to another address from a copy of a host, such as a cloned virtual machine.
- * Both have the member's key, so the only evidence is whether the original still runs. A host without the
- * address of its lease therefore holds its replica back and asks the old address and the voters
- * (src/cluster/peers/presence.ts). A copy then ends its agent; a host that has moved connects, and announces
- * its address.
+ * Tells a host that has moved to another address from a copy of a host, such as a cloned virtual machine. Both have the
+ * member's key, so the only evidence is whether the original still runs. A host without the address of its lease
+ * therefore keeps its replica from connecting, and asks the old address and the voters (src/cluster/peers/presence.ts).
+ * A copy then ends its agent; a host that has moved connects, and announces its address.
  *
  * The responses also show which member is at which address, so voters that have swapped addresses find each other.
  */
@@ -33,7 +32,9 @@ import { cidrBase } from '../../lib/net/cidr.ts';
 import type { HostResources } from './host-resources.ts';
 import type { StoredMember } from './membership-state.ts';
 
-/** The shortest round: once one host has responded, the others have until this long after its start. */
+/**
+ * The shortest and longest round of queries. Once one host has responded, the round ends ROUND_MS_MIN after its start.
+ */
 const ROUND_MS_MIN = 1_000;
 const ROUND_MS_MAX = 3_000;
 /** The pause between two rounds, and between two attempts to connect within a round. */
@@ -55,7 +56,10 @@ export function hasMoved(
   return !isAnnounced || (interfaceIp !== null && !addresses.has(interfaceIp));
 }
 
-/** True if a starting host must be checked. Behind NAT it always must: a copy in another home may have the same local address. */
+/**
+ * True if a starting host must be checked for being a copy. Always true behind NAT, where a copy in another private
+ * network may have the same local address.
+ */
 export function mayBeCopy({ lastLease, watcher }: Pick<HostResources, 'lastLease' | 'watcher'>): boolean {
   return lastLease?.attributes.behindNat === true || hasMoved(lastLease, watcher);
 }
@@ -80,12 +84,12 @@ export type CopyCheckState = 'checking' | 'unconfirmed' | 'passed';
 export class CopyCheck implements AsyncDisposable {
   readonly #options: CopyCheckOptions;
   readonly #worker: Worker;
-  /** The addresses of members that the replica would have connected with, had it not been held back. */
+  /** The addresses of members whose connections were turned down while the check was under way. */
   readonly #contacted = new Set<string>();
   #state: CopyCheckState = 'checking';
   /** The addresses and the replica to which `#state` applies. */
   #subject: { readonly addresses: string; readonly replica: Replica | null } | null = null;
-  /** Aborted when `#subject` changes. A round that began earlier may have met this host's own sessions. */
+  /** Aborted when `#subject` changes, because an earlier round may take this host's own sessions for the original's. */
   #outdated = new AbortController();
   /** True until a host behind NAT has passed its first check. */
   #isStartingBehindNat: boolean;

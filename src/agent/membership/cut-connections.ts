@@ -11,11 +11,11 @@ import type { HostResources } from './host-resources.ts';
 export type WarnOfCuts = (config: NetworkConfig) => Promise<void>;
 
 /**
- * Begins the search, and returns the function to call once the network is known. The kernel walks its whole hash tables
- * even on an idle host, so callers begin before they wait for the disk.
+ * Starts listing the open connections, and returns a function that warns of those which the container network will cut.
+ * The listing is slow even on an idle host, so callers start it before they wait for the disk.
  */
 export function searchConnections({ system, start, options, watcher }: HostResources): WarnOfCuts {
-  // After a takeover, flannel's routes have long been there.
+  // A takeover from flannel cuts nothing, because the same routes exist already.
   if (options.adoptFlannel) return async () => undefined;
   const search = system.openConnections(watcher.addresses);
   search.catch(() => undefined); // a rejection before the caller waits would end the process

@@ -45,7 +45,7 @@ import { createDatabase, type StartedMember, startReplica } from './replica-star
 
 const RETRY_MS = 1_000;
 const ATTEMPT_MS = 30_000;
-/** The pause between two surveys of the other hosts. */
+/** The pause between two rounds of asking the other hosts for their status, from which the recovery advice follows. */
 const SURVEY_MS = 3_000;
 
 export class DamagedDatabase {
@@ -63,9 +63,9 @@ export class DamagedDatabase {
   #otherCopies: OtherCopies = { hasPeers: true, backup: null };
   /** What the user has to do, as far as the hosts that respond show it. */
   #step: Step | null = null;
-  /** The changes that the recovery plan would discard. */
+  /** The changes that would be lost if the user followed `#step`. */
   #losses: Losses | null = null;
-  /** The hosts that an only voter asks for their status, for its recovery plan. */
+  /** The learners to ask for their status if this host is the only voter. */
   #learners: readonly Contact[] | undefined;
   #attach: ((replica: Replica, membership: Membership) => void) | null = null;
 

@@ -28,7 +28,7 @@ import type { MembershipFiles } from './membership-state.ts';
 export const LOCK_FILE = 'lock';
 /** Matches the file names in the directory `backups`, and captures the epoch and the log index. */
 export const BACKUP_FILE = /^epoch-(\d+)-index-(\d{12})\.snapshot$/;
-/** Matches the states in that directory that a recovery or `rejoin` has replaced. */
+/** Matches the files in `backups` that hold a cluster state which a recovery or `rejoin` has replaced. */
 export const DISCARDED_FILE = /^(discarded-epoch-\d+-replica-\d+)(?:-index-\d+)?\.snapshot$/;
 const LOCK_EX = 2;
 const LOCK_NB = 4;
@@ -63,7 +63,7 @@ export function dataFiles(dataDir: string) {
     appliedCommands: join(dataDir, APPLIED_COMMANDS_FILE),
     /** The connections that policies have denied on this host. */
     denials: join(dataDir, 'denials.json'),
-    /** The bridges of confined projects, and the connections that `--egress` has denied. */
+    /** The bridges of Compose projects with limited egress, and the connections that `--egress` has denied. */
     egress: join(dataDir, 'egress.json'),
     /** The directory with the last known containers of each host. */
     lastLists: join(dataDir, 'last-containers'),
@@ -79,7 +79,7 @@ export function byBackupAge(a: string, b: string): number {
   return epochA - epochB || indexA - indexB;
 }
 
-/** The directory of the Raft database of one epoch. */
+/** The directory of the Raft database of one epoch. Each recovery of the cluster starts a new epoch. */
 export function databasePath(dataDir: string, epoch: number): string {
   return join(dataDir, ofEpoch('raft', epoch));
 }
@@ -115,7 +115,8 @@ export async function lockDirectory(dataDir: string): Promise<AsyncDisposable> {
  */
 export async function requireOwnDirectory(dataDir: string): Promise<void> {
   const names = await readdir(dataDir).catch((): string[] => []); // the lock creates the directory, or reports it
-  // A start that was undone leaves no identity, but its lock file, and may leave files with these names.
+  // A failed `init` or `join` removes the identity, but leaves the lock file and maybe these files. So they count as
+  // foreign only without a lock file.
   const plain = names.includes(LOCK_FILE) ? [] : [SUBNET_FILE_COPY, INTERFACE_FILE, LEASE_CACHE_FILE];
   const found = names.find((name) => EPOCH_FILE.test(name) || plain.includes(name));
   if (found === undefined || names.includes(IDENTITY_FILE) || names.includes(CLUSTER_FILE)) return;

@@ -66,8 +66,8 @@ export async function keepDiscardedState(
 }
 
 /**
- * Moves aside an old database that could not be backed up. It is named as a damaged database of the new
- * epoch, because the agent deletes the files of other epochs.
+ * Moves aside an old database that could not be backed up. It gets the name of a damaged database of the new epoch (the
+ * cluster after the recovery), because the agent deletes the files of other epochs.
  */
 export async function keepUnreadableDatabase(
   { dataDir, log }: StartOptions,
@@ -86,8 +86,8 @@ export async function keepUnreadableDatabase(
 }
 
 /**
- * Renames the regular backups of this epoch as discarded. They may belong to another history, and their index
- * would make them look like the newest.
+ * Renames the regular backups of this epoch as discarded. They may come from a log that the cluster no longer has, and
+ * their higher index would make them look like the newest.
  */
 export async function discardBackups(dataDir: string, member: StoredMember): Promise<void> {
   const { backups } = dataFiles(dataDir);

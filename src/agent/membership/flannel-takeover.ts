@@ -70,8 +70,9 @@ export async function requireNoFlanneld(files: HostFiles): Promise<void> {
 }
 
 /**
- * Throws TsflannelError (exit 7) if flannel has encrypted on this host, and the network does not. Only its key file or its
- * IPsec policies tell, so this is for a host that has no lease yet, in a cluster without the leases of a dump.
+ * Throws TsflannelError (exit 7) if flannel has encrypted on this host, and the network does not. The evidence is
+ * flannel's key file or its IPsec policies. Skipped if this host has a lease already, or the cluster has leases
+ * imported from flannel.
  */
 export async function requireKeptEncryption(
   system: System,

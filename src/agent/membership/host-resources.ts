@@ -31,7 +31,9 @@ export interface HostResources extends NetworkResources, FormerPlace, AsyncDispo
   readonly previous: PreviousSubnets;
   /** Aborted, with a TsflannelError as the reason, when no agent may run from this data directory any more. */
   readonly disqualification: AbortController;
-  /** Called when a disk error has stopped the replica. Set by a running agent, which outlives that. */
+  /**
+   * Called when a disk error has stopped the replica. A running agent sets it to recover; without it the process exits.
+   */
   onDiskFault?: (fault: DiskFault) => void;
   /** Stores the options of this start, so that later starts without options use them. */
   saveOptions(): Promise<void>;

@@ -2,7 +2,8 @@
  * `join`: makes this host a member of a cluster. The membership is stored as unfinished, with a request id, before the
  * cluster is contacted, so that a repeated command continues the same join. A refusal puts the data directory and the
  * cluster back as they were. On a host that is a member already, `join` only starts the replica, unless the token
- * belongs to a newer epoch of the cluster, or to a CA that is too far ahead for this host to verify.
+ * belongs to a newer epoch of the cluster (one that a recovery has started), or to a CA that is too far ahead for this
+ * host to verify.
  */
 
 import { randomUUID, X509Certificate } from 'node:crypto';
@@ -148,7 +149,8 @@ async function joinAsNew(
     const isRefused = afterFailedJoin(error, false) === 'none';
     if (isRefused) await withdraw(resources, identity, replica);
     await replica.close();
-    // The new replica has replaced the database. An empty database is safe for a retired replica id.
+    // The failed join has replaced the database, so create one for the expired membership. It may be empty, because the
+    // cluster no longer uses that replica id.
     if (expired !== null) await (await databaseFor(dataDir, expired)).close();
     if (expired !== null || isRefused) await undoJoin();
   });
@@ -184,7 +186,8 @@ async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember
     if (backup === null) await keepUnreadableDatabase(options, epoch, answer.epoch);
     return member;
   }
-  // The epoch is the same, or began from an old backup. This host's files would pass for those of that epoch.
+  // The cluster's epoch number is not above this host's, as after a restore from an old backup. Discard this host's
+  // files, or they would be mistaken for those of the new epoch.
   const { dataDir } = options;
   const files = dataFiles(dataDir);
   await discardBackups(dataDir, { identity, membership });
@@ -205,8 +208,8 @@ async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember
 }
 
 /**
- * The options, with the role `learner` if this host was a fixed learner and no role is given. The new epoch
- * may come from a snapshot that is older than this host's role.
+ * The options, with the role `learner` if this host was barred from voting and no role is given. The new epoch may come
+ * from a snapshot that is older than this host's role.
  */
 async function withFormerRole(options: JoinOptions): Promise<JoinOptions> {
   if (options.role !== null || !(await wasFixedLearner(options.dataDir))) return options;

@@ -2,8 +2,9 @@
  * Asks other members at which address they see this host. A session keeps its addresses, so one query for each session
  * is enough. When a router gets another address, the old sessions end, and the new ones show that address.
  *
- * But while the old address still leads to the router, a session through a forwarded port goes on showing it. So when the
- * path to a member is down although its session works, this host asks once more, on a connection that it opens itself.
+ * But a session that a member has opened through a forwarded port keeps showing the old address for as long as that
+ * leads to the router. So when the data path to a member is down although its session works, this host asks once more,
+ * on a connection that it opens itself.
  *
  * Only a host with a private address may be behind NAT without knowing it. So only such a host asks the learners too.
  */
@@ -70,8 +71,8 @@ export class ObservedAddresses {
   }
 
   /**
-   * Queries the observers with new sessions, and returns what the connected ones have said in the family of `local`. Null
-   * if there are other voters and none has responded yet.
+   * Queries each trusted member that has a new session, and returns the addresses, in the family of `local`, at which
+   * the connected members see this host. Null if there are other voters and none has responded yet.
    */
   update(local: Ip): readonly ObservedAddress[] | null {
     const replica = this.#replica;
@@ -100,8 +101,8 @@ export class ObservedAddresses {
   get outdated(): OutdatedAddress | null {
     const { publicIp, publicIpv6 } = this.#host.options;
     for (const configured of [publicIp, publicIpv6].filter((ip) => ip !== null)) {
-      // If the second query has failed, an observer's response is that of its session, which may still show the old
-      // address.
+      // Ignore a member that reports the configured address if the query on a new connection has failed: its session
+      // may still show the old address.
       const seen = this.#inFamilyOf(
         configured,
         (query) => query.failures === 0 || query.seen?.address !== configured,

@@ -129,7 +129,7 @@ export function leaseHolderOptions(
   return {
     replica,
     nodeId,
-    // A host that may be a copy announces nothing, even if it is the only voter and could.
+    // Announce nothing while this host may be a clone, even if it is the only voter and so could commit the change.
     describe: (mayRaiseLevel) => {
       const { selection } = watcher;
       const { state, sessions } = replica;

@@ -1,4 +1,7 @@
-/** Gives a new machine that restores a snapshot the forwarded ports of the host that had its name, unless it uses them itself. */
+/**
+ * When a new machine restores a snapshot under the name of a former host, it takes over that host's forwarded ports,
+ * except those that are in use on the new machine.
+ */
 
 import { predecessorOf, replaceHost, type Takeover } from '../../cluster/recovery/host-replacement.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
@@ -18,7 +21,7 @@ export async function takeOverByName(
   const predecessor = predecessorOf(state, { nodeId, name });
   if (predecessor === null) return null;
   const nat = await readHostNat(new ForeignTables(system.exec, null), kernel);
-  // No agent follows the runtime yet, so containers are known by their NAT rules.
+  // No agent watches Docker yet, so the ports of containers are known only from their NAT rules.
   const uses = portUses({
     cluster: clusterPorts(state.config, port),
     containers: [],

@@ -20,7 +20,7 @@ export async function findRecoveryLosses(
   { configuration, kept }: Survivor,
   state: ClusterState,
 ): Promise<readonly Loss[]> {
-  // Every response is shown as unverified, so no host needs to be trusted.
+  // Every response is shown to the user as unverified, so no host needs to be trusted.
   const records: MemberRecords = { identity, state, raft: { configuration }, trust: { counts: () => false } };
   const epoch = epochOf(membership.epoch, membership.caCert);
   const reports = await survey({ identity, membership, epoch }, contactsOf(records));

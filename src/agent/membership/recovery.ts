@@ -1,7 +1,7 @@
 /**
- * `recover` and `snapshot restore`: make this host the only member of a new epoch of its cluster. Both run while no
- * agent does. `recover` starts from this host's own database after a lost quorum, and `snapshot restore` from a
- * snapshot file.
+ * `recover` and `snapshot restore`: make this host the only member of a new epoch (generation) of its cluster. Both run
+ * while no agent does. `recover` starts from this host's own database after a lost quorum, and `snapshot restore` from
+ * a snapshot file.
  *
  * The hosts of the lost majority may still hold newer writes, so their replicas must not come back into the cluster:
  * the new epoch has another CA, its number is bound into every session and session key, and it has no record of the old
@@ -152,7 +152,10 @@ async function readSurvivingMember({
   return { membership, identity, survivor, state, member };
 }
 
-/** Whether this host's database says that it stays a learner until promoted. An unreadable one must not prevent a join. */
+/**
+ * Whether this host's stored member record bars promotion to voter. False if the database cannot be read, so that the
+ * host can still join.
+ */
 export async function wasFixedLearner(dataDir: string): Promise<boolean> {
   const found = await readSurvivingMember({ dataDir, discardUncommitted: false }).catch(() => null);
   return found?.member.wantsVoter === false;
@@ -184,8 +187,9 @@ async function restoreEffects({ dataDir }: Directories, { state }: SnapshotFile)
 }
 
 /**
- * Restores a snapshot on a host that is in no cluster, or in the cluster of the snapshot. The host keeps its identity, and
- * gets the lease back that its node id has in the snapshot. A new machine succeeds the host that had its name.
+ * Restores a snapshot on a host that is in no cluster, or in the cluster of the snapshot. The host keeps its identity,
+ * and gets the lease back that its node id has in the snapshot. A new machine replaces the host that has the same name
+ * in the snapshot.
  */
 async function restore(system: System, options: RestoreOptions): Promise<NewEpoch> {
   const { dataDir, snapshot } = options;
@@ -252,7 +256,9 @@ interface EpochOrigin {
   /** When `state` was saved, if it comes from a snapshot file. */
   readonly checkpoint: Checkpoint | null;
   readonly profile: MemberProfile;
-  /** The name for the join command, if the profile lacks it. The agent announces it when the feature level allows. */
+  /**
+   * The DNS name for the join command, if the profile lacks it. The agent announces it once all members support that.
+   */
   readonly dnsName?: string | null;
   /** A last change to the first state of the epoch. */
   readonly complete?: (state: ClusterState) => Promise<ClusterState>;

@@ -11,15 +11,15 @@ const INTERVAL_MS = 500;
 const START_MS = 4_000;
 
 export interface ProspectOptions {
-  /** This host's own report, which stands in for its response to the survey. */
+  /** This host's own Raft status, read from its database because no agent runs here to report it. */
   readonly own: Report | undefined;
   readonly waitsForVoters: boolean;
   readonly onHopeless: () => void;
 }
 
 /**
- * Surveys the other hosts until the signal aborts. Resolves with the last prognosis, for which it completes the first
- * survey.
+ * Polls the other hosts until the signal aborts, and calls `onHopeless` if their responses show that there will be no
+ * leader. Resolves with the last assessment. The first poll is always completed, so that there is one.
  */
 export async function watchProspects(
   host: StoppedHost,
@@ -39,8 +39,8 @@ export async function watchProspects(
 }
 
 /**
- * The report that this host would give in a survey if its agent ran; undefined if its database is unreadable.
- * Only for a host that nobody has found to be rolled back.
+ * The Raft status that this host would report if its agent ran; undefined if its database is unreadable. Only for a
+ * host that nobody has found to be rolled back.
  */
 export async function readOwnReport(
   dataDir: string,

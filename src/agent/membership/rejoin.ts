@@ -1,6 +1,6 @@
 /**
- * `rejoin`: gives a host whose database is outdated a new replica id and an empty database, while no agent runs. The node id
- * and the lease stay. Only a user can ask for this, because an old clone that did so by itself would evict its original.
+ * `rejoin`: gives a host whose database is outdated a new replica id and an empty database, while no agent runs. The
+ * node id and the lease stay. It is never automatic, because an outdated clone of a host would then evict the original.
  *
  * Nothing changes here before the leader has agreed. The new replica id is stored before its database is created, so an agent
  * that starts after an interruption finds a damaged database, and replaces it.
@@ -161,7 +161,7 @@ async function membersToAsk(dataDir: string, member: StoredMember): Promise<read
   return others.slice(0, LEARNERS_MAX).flatMap(({ replicaId }) => toKnownMember(replicaId, state) ?? []);
 }
 
-/** Replaces the advice that is meant for `join` by the recovery plan. */
+/** Replaces the error's advice, which is meant for `join`, by the recovery step in `prognosis`. */
 function withAdvice(error: TsflannelError, prognosis: Prognosis | null): TsflannelError {
   const { refusal } = error;
   const step = prognosis === null || prognosis.step.kind === 'rejoin' ? null : prognosis.step;

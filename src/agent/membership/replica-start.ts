@@ -74,8 +74,8 @@ export async function resumeMember(
 }
 
 /**
- * Starts a halted replica, which only reads its database, for a host whose disk takes no writes. Null if even
- * that fails.
+ * Starts a halted replica, which reads its database and connects to peers but takes no part in Raft, for a host whose
+ * disk takes no writes. Null if even that fails.
  */
 export async function startHalted(
   resources: HostResources,

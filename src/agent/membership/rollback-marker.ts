@@ -1,6 +1,6 @@
 /**
- * Ends the agent of a host whose data directory was rolled back, and marks that in cluster.json (marks.ts). The database
- * stays in place for `recover`, and the mark ends with the replica id.
+ * Ends the agent of a host whose data directory was rolled back, and records that in cluster.json, which blocks further
+ * starts (marks.ts) until the host gets a new replica id. The database stays in place for `recover`.
  */
 import type { ReplicaId } from '../../../raft/index.ts';
 import { changeMembership, type Rollback } from '../../cluster/cluster-file.ts';

@@ -54,7 +54,8 @@ export function describeSelf(self: Describing): SelfDescription | null {
   const { dnsName: _, ...recorded } = locationOf(member);
   const location = currentLocation(self, selection, state, recorded);
   const attributes = location && attributesOf(self, selection, state, location);
-  // The DNS name needs a higher level than the addresses, so it waits for them: an older member must not hold them up.
+  // The DNS name needs feature level 8, which all members must support. Ask for that level only once the addresses are
+  // recorded, so that an older member cannot block an address change.
   const mayName = state.featureLevel >= 8 || (self.mayRaiseLevel && isDeepStrictEqual(location, recorded));
   const dnsName = mayName ? options.dnsName : null;
   return (

@@ -1,6 +1,6 @@
 /**
- * Stores the options once they have led to an interface, so that a mistyped `--iface` does not spoil later starts, and again
- * when the agent has changed to another interface.
+ * Saves the agent's options once an interface has been found with them, so that a mistyped `--iface` is not kept for
+ * later starts. Saves them again when the agent changes to another interface.
  */
 import type { HostResources } from './host-resources.ts';
 

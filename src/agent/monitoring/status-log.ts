@@ -67,7 +67,8 @@ export class StatusLog {
 
   #logEnded(problems: readonly Problem[], hasLeader: boolean, nowMs: number): void {
     const present = new Set(problems.map(({ code }) => code));
-    // These two problems do not end, but give way to a worse one, when the quorum is lost or the replica stops.
+    // Without a leader, do not log these two problems as ended: they are only hidden by a worse one, such as a lost
+    // quorum or a stopped replica.
     if (!hasLeader) present.add('voter-missing').add('no-quorum');
 
     for (const [code, sinceMs] of this.#openSinceMs) {

@@ -1,6 +1,7 @@
 /**
- * Keeps the CNI configuration in line with the lease, on a host that has asked for that. The data plane then masquerades the
- * pods, because the plugin writes its rules only once for each pod. On other hosts, checks copies of the printed configuration.
+ * Keeps the CNI configuration in line with the lease, on a host that has asked for that. The data plane then
+ * masquerades the pods, because the plugin writes its rules only once for each pod. On other hosts, only checks the CNI
+ * files that the user has created from tsflannel's output.
  */
 
 import { dirname } from 'node:path';
@@ -74,7 +75,7 @@ export class CniKeeper {
     });
   }
 
-  /** Whether the runtime can start pods from the kept configuration. */
+  /** Whether the CNI file that the agent maintains (the "kept" configuration) is written, so that pods can start. */
   get isPublished(): boolean {
     return this.#published !== null;
   }
@@ -91,8 +92,8 @@ export class CniKeeper {
   }
 
   /**
-   * Whether the runtime lacks nothing from the agent. False until the settings are read, and while the kept
-   * configuration is not published.
+   * Whether the agent has done its part for the runtime to start pods. False until the settings are read, and while the
+   * kept configuration is not published.
    */
   get isReady(): boolean {
     return this.#isReady;
@@ -179,9 +180,11 @@ export class CniKeeper {
     const file = readCniFile(root, path);
     const network = withEditsOf(replaced, withChainedPlugins(continued, file), file);
     const mtu = keptMtu(lease.mtu, replaced);
-    // The file is created without encryption too, because Multus may still have a copy of an earlier configuration.
+    // Create the file that pods may require even if encryption is off: Multus may still have a copy of an earlier
+    // configuration that requires it.
     const requiredFile = await markNetworkReady(root, settings);
-    // A pod that started before the agent after a boot would send clear text by the default route.
+    // With encryption, pods cannot start without that file. Otherwise a pod that started before the agent after a boot
+    // would send clear text by the default route.
     const wanted = { ...lease, mtu, ...(lease.isEncrypted && { requiredFile }) };
     if (await writeKeptFile(root, settings, wanted, network))
       log.info('cni-config-written', `Wrote ${path}.`, { network: network.name, mtu });
@@ -197,7 +200,7 @@ export class CniKeeper {
 
   #goal(): Goal {
     const { snapshot, ready, firewallConfig } = this.#options.dataPlane;
-    // Another host may get the subnet now.
+    // Without a lease, withdraw the configuration, because another host may get the subnet.
     if (snapshot?.own === null) return 'withdrawn';
     if (!ready) return 'unchanged';
     if (this.#settings?.isRouted) return this.#lease(false) ?? 'unchanged';

@@ -1,6 +1,7 @@
 /**
- * Tells each peer to fetch the MACs of this host's balancing bonds, until it has them: at the start, when they change, and when
- * the peer is new. A host that has never had such a bond sends nothing. bond-records.ts is the receiving side.
+ * Tells each peer to fetch the MACs of this host's load-balancing bonds, which send from several MACs. Repeats that
+ * until the peer has them: at the start, when they change, and when the peer is new. A host that has never had such a
+ * bond sends nothing. bond-records.ts is the receiving side.
  */
 import type { ReplicaId } from '../../../../raft/index.ts';
 import type { Member } from '../../../cluster/state/members/member.ts';
@@ -34,7 +35,7 @@ export class BondAnnouncer implements AsyncDisposable {
   readonly #worker: Worker;
   /** The MACs to which `#deliveries` applies. */
   #announced: readonly Mac[] = [];
-  /** When each peer is told next. The key is the replica, because a host that joins again has lost its records. */
+  /** When each peer is told next. By replica id, because a host that rejoins has a new id and has lost the MACs. */
   #deliveries = new Map<ReplicaId, Delivery>();
 
   constructor(network: HostNetwork, cluster: Querier, records: BondRecords, log: Log) {
@@ -58,7 +59,7 @@ export class BondAnnouncer implements AsyncDisposable {
 
   /** Schedules an announcement. Call it when the interface or the members may have changed. */
   wake(): void {
-    // A host that had such a bond once must withdraw its MACs from the peers that were off then.
+    // A host that no longer has a bond must still announce that, for the peers that were off when it was removed.
     if (this.macs.length > 0 || this.#records.get(this.#network.nodeId) !== undefined) this.#worker.wake();
   }
 
@@ -78,7 +79,7 @@ export class BondAnnouncer implements AsyncDisposable {
     await mapLimited(due, TOLD_AT_ONCE, (peer) => this.#tell(peer, signal));
     const nextMs = Math.min(...[...this.#deliveries.values()].map(({ dueAtMs }) => dueAtMs));
     this.#worker.wake(nextMs - performance.now());
-    // Last, so that a full disk holds up no announcement.
+    // Save the MACs last, so that a full disk delays no announcement.
     await this.#records.set(this.#network.nodeId, macs);
   }
 

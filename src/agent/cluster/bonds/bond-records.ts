@@ -1,9 +1,10 @@
 /**
- * Keeps the MACs that each host has announced for its balancing bonds, in cluster.json, so that they are known after a reboot
- * and without the other agent. They are not in the log, because older members could not read them there.
+ * Keeps the MACs that each host has announced for its load-balancing bonds, in cluster.json, so that they are known
+ * after a reboot, even if that host's agent is down. They are not in the Raft log, because older members could not read
+ * them there.
  *
- * An announcement holds no MACs. A voter may have forwarded it, so its sender is unknown, and the MACs are fetched from the host
- * that it names. No member can therefore speak for another.
+ * An announcement only names a host, because a voter may have forwarded it and its sender is unknown. The MACs are
+ * fetched from the named host, so no member can forge another's.
  */
 import { type BondRecord, changeMembership, type Membership } from '../../../cluster/cluster-file.ts';
 import { notResponding } from '../../../cluster/rpc/forwarding.ts';
@@ -25,7 +26,7 @@ export class BondRecords {
   readonly #limits = new Map<NodeId, () => void>();
   #saved: Promise<void> | null = Promise.resolve();
 
-  /** Gives the data plane the stored records, which its first firewall rules need. */
+  /** Gives the data plane the stored MACs, which its first firewall rules need. */
   constructor(dataPlane: DataPlane, cluster: Querier, { bonds }: Membership, dataDir: string) {
     this.#dataPlane = dataPlane;
     this.#cluster = cluster;

@@ -1,4 +1,4 @@
-/** Sends a host query to one host or to many, and says why a host gave no response. See src/cluster/rpc/queries/registry.ts. */
+/** Queries the agents of other members, and says why one gave no response. See cluster/rpc/queries/registry.ts. */
 
 import type { Replica } from '../../../cluster/replica/replica.ts';
 import {
@@ -38,7 +38,7 @@ const FAILURES: ReadonlyMap<string, QueryFailure> = new Map([
   ['no-answer', 'unreachable'],
   ['not-understood', 'old'],
   ['asked-too-often', 'busy'],
-  // The host has not yet learnt that this one has joined, or that it votes.
+  // The queried host has not yet learnt that the sender has joined, or has become a voter.
   ['not-a-member', 'busy'],
 ]);
 /**

@@ -1,6 +1,6 @@
 /**
- * The route of a host query to another member. Learners have no session with each other, and a host behind NAT
- * cannot be dialled, but every member connects to the voters. So a voter forwards the query where there is no session.
+ * Routes a query to another member's agent. Learners have no session with each other, and a host behind NAT cannot be
+ * dialled, but every member connects to the voters. So a voter forwards the query where there is no session.
  */
 
 import type { ReplicaId } from '../../../../raft/index.ts';
@@ -48,7 +48,7 @@ export async function askOverOpenSessions(
   return outdated;
 }
 
-/** The errors of a voter that has not reached the target. An older voter sends the second for a `host-view`. */
+/** The errors of a voter that has not reached the target. An older voter sends `not-concerned` for a `host-view`. */
 const NOT_FORWARDED: readonly (string | null)[] = ['no-answer', 'not-concerned'];
 
 async function askThrough(
@@ -59,7 +59,8 @@ async function askThrough(
   signal: AbortSignal,
 ): Promise<RpcAnswer | undefined> {
   const response = await replica.ask(voter, { method: 'forward', to, query }, signal);
-  // Below feature level 7 a voter does not know `forward`, but passes these two queries on by their content.
+  // An older voter (below feature level 7) does not know `forward`, but forwards these two queries by the target that
+  // they name.
   const namesTarget = query.method === 'status' || query.method === 'host-view';
   return errorOf(response) === 'not-understood' && namesTarget
     ? await replica.ask(voter, query, signal)
@@ -91,7 +92,10 @@ export function firstHop(replica: AskingReplica, target: ReplicaId): ReplicaId |
   return isPeer(replica, target) ? target : replica.raft.leader;
 }
 
-/** True if this host passes a query for `target` on. Only agents below feature level 7 rely on that, instead of `forward`. */
+/**
+ * True if this host may forward a query to `target`: it is a voter, and `target` a learner. Only for older senders
+ * (below feature level 7), which do not use `forward`.
+ */
 export function mayPassOn({ id, raft }: AskingReplica, target: ReplicaId): boolean {
   return raft.configuration.voters.includes(id) && raft.configuration.learners.includes(target);
 }

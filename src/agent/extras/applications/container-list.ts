@@ -171,7 +171,8 @@ interface Misplaced {
 }
 
 function misplacedOn(named: NetworkWithSlice, { containers, networks }: HostRuntime): readonly Misplaced[] {
-  // While the runtime's network has a former slice, no address of the container's choice would work.
+  // Skip a runtime network that still has this host's former slice (its part of the named network's range): no fixed
+  // address would work there.
   const network = networks.find(
     ({ device, labels }) => device === bridgeOf(named) && labels[LABELS.slice] === named.slice,
   );

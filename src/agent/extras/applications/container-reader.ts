@@ -1,4 +1,6 @@
-/** Reports this host's containers from what the agent knows of the runtime anyway, without a request to it. */
+/**
+ * Reports this host's containers from the agent's cached view of Docker or Podman, without a request to the runtime.
+ */
 import { createHash } from 'node:crypto';
 import {
   CONTAINER_BYTES_MAX,
@@ -42,7 +44,7 @@ export class ContainerReader {
     const lost = (replica?.peers() ?? []).flatMap(({ replica: peer, lastHeardMs }) =>
       lastHeardMs !== null && lastHeardMs > LOST_MS ? { replica: peer, agoMs: Math.round(lastHeardMs) } : [],
     );
-    // The runtime's error may name any container or network.
+    // Only voters get the runtime's error, because it may name containers or networks that learners must not see.
     const reason = role === 'voter' ? `: ${engine.failure}` : '';
     return {
       version,

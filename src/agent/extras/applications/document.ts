@@ -43,7 +43,7 @@ export interface SurveyResult {
 }
 
 export function applicationsDocument({ hosts, restricted, networks, directory }: SurveyResult): Applications {
-  // Hosts take turns, so that a cut takes the last containers of the fullest hosts.
+  // Interleave the hosts' containers, so that the size limit drops those of the hosts with the most containers.
   const all = hosts
     .flatMap((host) =>
       host.containers.map((container, turn) => ({ turn, container: onHost(container, host) })),

@@ -1,6 +1,6 @@
 /**
- * Reads this host's flows from the kernel when somebody asks. Callers share a read, and reads pause for as long as they take,
- * so a large table costs at most half a core however many viewers there are.
+ * Reads this host's flows from the kernel when somebody asks. Callers share a read, and each read is followed by a
+ * pause of the same length, so a large table costs at most half a core however many viewers there are.
  */
 
 import { FAILURE_SECONDS } from '../../../api/applications.ts';
@@ -146,8 +146,8 @@ export class FlowReader implements Disposable {
   }
 
   /**
-   * Adds the refused connections: up to the first read from the firewall's record, and then from conntrack's
-   * events, which cover more than named networks. Returns false if some are missing.
+   * Adds the refused connections. Those from before the first read come from the firewall, which records them only on
+   * named networks; later ones come from conntrack's events. Returns false if some are missing.
    */
   #addRefused(table: FlowTable): boolean {
     const seconds = Math.floor((performance.now() - this.#agedAtMs) / 1_000);

@@ -1,4 +1,4 @@
-/** Repeats one request to one host for viewers that poll. Viewers share a request, and a host that is down delays nobody. */
+/** Polls one host for viewers, such as the web UI. They share a request, and do not wait for a host that is down. */
 import { deadline, untilAborted } from '../../../lib/async/deadline.ts';
 import type { QueryFailure } from '../../cluster/queries/query-host.ts';
 

@@ -1,9 +1,10 @@
 /**
- * Fetches a host's containers after they have changed, so that reports still know them once the host is off.
- * A shutdown stops the containers first, which leaves nothing of them in the catalog.
+ * Fetches a host's containers after they have changed, so that reports still know them once the host is off. The
+ * catalog (the live view of all hosts' containers) cannot serve for that: a shutdown stops the containers first, which
+ * removes them from it.
  *
- * The lists are only shown, and no packet depends on them. They stay out of the log, which would need a quorum
- * and a feature level, and would show learners what only voters may see.
+ * The lists are only shown, and no packet depends on them. They stay out of the Raft log: storing them there would need
+ * a quorum and an upgrade of all hosts, and would show learners what only voters may see.
  */
 import { TokenBuckets } from '../../../../raft/token-bucket.ts';
 import type { Problem } from '../../../api/status.ts';
@@ -45,7 +46,7 @@ const HOSTS_FOR_LEARNERS_MAX = 16;
 /** How long changes are collected before a fetch. With FETCHES_MAX, this bounds the rate of queries. */
 const GATHER_MS = 300;
 const FETCHES_MAX = 4;
-/** The rate limit for fetches from one host. It follows a deployment at once, but not a crash loop. */
+/** The rate limit for fetches from one host. The burst keeps up with a deployment, but a crash loop is throttled. */
 const HOST_RATE = { burst: 40, intervalMs: 10_000 };
 /** The size limit of all lists as JSON. A list that exceeds its host's share is not kept. */
 const LISTS_BYTES_MAX: number = 32 << 20;
@@ -125,7 +126,7 @@ export class LastListKeeper implements Feature {
     if (isLost) this.#store.saveNow();
 
     const hasContainers = containers.length > 0 || ownedNames.length > 0 || Boolean(list?.containers.length);
-    // Maintenance may begin as soon as `drain` has returned.
+    // Fetch at once after a drain: the host may be shut down as soon as `drain` has returned.
     if (this.#justDrained.has(nodeId)) this.#request(host, 0);
     else if (hasContainers) this.#request(host, GATHER_MS);
   }

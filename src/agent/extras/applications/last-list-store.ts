@@ -1,4 +1,4 @@
-/** Holds the last list of each host in memory, and in one file for each. The disk delays no reader. */
+/** Holds each host's last list of containers in memory, and in one file per host. Readers never wait for the disk. */
 
 import { existsSync } from 'node:fs';
 import { readdir } from 'node:fs/promises';

@@ -1,4 +1,6 @@
-/** The last list of containers that a host has reported, and what it tells while the host gives none. Pure. */
+/**
+ * The last list of containers that a host has reported, and the estimate of its containers while it reports none. Pure.
+ */
 import {
   type ApplicationHost,
   containerFields,
@@ -12,7 +14,7 @@ import { nameOfKey, networkOfKey, type OwnedNameKey } from '../../../cluster/sta
 import type { NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import { integer, list, nullable, openObject, type Parsed } from '../../../lib/text/strict-json.ts';
 
-/** The most names without a container that are given for one host. */
+/** The most DNS names that `namesWithoutContainer` returns for one host. */
 const LAST_NAMES_MAX = 128;
 
 export const lastList = openObject({
@@ -76,8 +78,8 @@ function withFormerAddresses(
 }
 
 /**
- * The best guess at the containers of a host that gives no current list. Its DNS names stay `announced` until its agent
- * stops, so they tell what has started or stopped since the `last` list.
+ * The best guess at the containers of a host that gives no current list. `announced` comes from its DNS names, which
+ * are kept up to date until its agent stops, so it tells what has started or stopped since the `last` list.
  */
 export function lastKnownContainers(
   last: readonly HostContainer[],
@@ -120,7 +122,7 @@ function asStopped({ stopping, ...container }: HostContainer): HostContainer {
   return { ...container, state: 'stopped', health: null, networks, lastAddresses };
 }
 
-/** The names that named networks keep for a host, and that none of its known containers has. */
+/** The DNS names that a host still owns on named networks, although none of its known containers has them. */
 export function namesWithoutContainer(
   ownedNames: readonly OwnedNameKey[],
   containers: readonly HostContainer[],

@@ -1,6 +1,6 @@
 /**
- * What `status` knows of the project of a local container that is on no network of the cluster: whether another host needs
- * the container, and what `why` would advise. It uses what the agent knows anyway, and queries no host.
+ * Advice for `status` about a local container that is on no network of the cluster: whether its Compose project needs
+ * it on another host, and the fix that `tsflannel why` would suggest. Queries no host.
  */
 import type { Container } from '../../../api/applications.ts';
 import type { HostContainer } from '../../../cluster/rpc/queries/reports.ts';
@@ -32,7 +32,7 @@ export function projectAdvice(
   return {
     splitOf(name) {
       const { project = null, service = null } = byName.get(name) ?? {};
-      // Beside a container that other hosts reach, the rest of a project may be private on purpose.
+      // If one local container of the project is on a cluster network, the others may be private on purpose.
       if (project === null || service === null || connected.has(project)) return null;
       const host = catalog.hosts.find((each) => !each.isOwn && lacksService(each, project, service));
       return host === undefined ? null : { project, host: host.memberName };

@@ -34,7 +34,7 @@ class Host {
   readonly flows = new HostPoll<FlowReport>();
   /** The last list from the host's runtime; null if there was none yet. */
   list: readonly HostContainer[] | null = null;
-  /** Whether the host has sent a longer list than it may. */
+  /** Whether the host's list exceeded the size limit and was truncated. */
   isCut = false;
   /** When the host was last seen, as Unix time in ms. */
   lastSeenMs: number | null = null;
