@@ -1,7 +1,7 @@
 /**
- * Reports the hosts that need a recovery plan: those that are rolled back, damaged, in another epoch or behind
- * with the CA, and this host after a recovery elsewhere. While there is such a host, it keeps surveying the
- * others. running-host.ts derives the advice from the responses.
+ * Reports the hosts that need a recovery plan: those that are rolled back, damaged, in another epoch or have an outdated
+ * CA, and this host after a recovery elsewhere. While there is such a host, it keeps asking the others for their status.
+ * running-host.ts derives the advice from the responses.
  */
 import type { ReplicaId } from '../../../raft/index.ts';
 import { problem } from '../../api/problems/catalogue.ts';
@@ -28,8 +28,7 @@ import { survey } from './survey.ts';
 
 const INTERVAL_MS = 2_000;
 /**
- * The pause between updates while the only findings are learners' claims against this host, which may last
- * for a long time.
+ * The pause between updates while the only finding is that learners say this host has lost changes, which may last long.
  */
 const CLAIM_INTERVAL_MS = 10_000;
 /**
@@ -37,7 +36,7 @@ const CLAIM_INTERVAL_MS = 10_000;
  * heartbeats.
  */
 const IGNORING_MS = 6_000;
-/** The most learners with claims against this host that are asked what their states hold. */
+/** The most learners that are asked for their settings because they say that this host has lost changes. */
 const CLAIMANTS_MAX = 8;
 
 /** The responses to a survey; null if none was needed, or the first is under way. */
@@ -128,8 +127,8 @@ export class RecoveryPlanWatch implements AsyncDisposable {
   }
 
   /**
-   * Has the voters probed soon if this host seems to be removed. A voter with an outdated CA rejects newer
-   * members, which looks like their removal until that voter is probed.
+   * Schedules a probe of the voters if this host seems to be removed. A voter with an outdated CA rejects newer members,
+   * and only a probe tells that from a removal.
    */
   #checkRemoval(): void {
     const { removedBy, raft } = this.#replica;
@@ -140,7 +139,8 @@ export class RecoveryPlanWatch implements AsyncDisposable {
   async #update(signal: AbortSignal): Promise<void> {
     const replica = this.#replica;
     const reports = this.#needsSurvey() ? await this.#survey(signal) : null;
-    // Losses are computed from the contents. So fetch those first, or advice could appear without its losses.
+    // The other hosts' settings are fetched first, so that advice never appears without the changes that it would
+    // discard.
     await this.#contents.refresh(this.#hostsToCompare(reports), signal);
     this.#reports = reports;
     if (signal.aborted) return;
@@ -196,9 +196,9 @@ export class RecoveryPlanWatch implements AsyncDisposable {
   }
 
   /**
-   * Whether the other hosts must be asked for their status. With a quorum that is not needed for a rolled-back or
-   * damaged host, which can simply rejoin. The exception is a learner that has refused a session: the voters may still
-   * accept that peer.
+   * Whether the other hosts must be asked for their status. With a quorum that is not needed for a rolled-back or damaged
+   * host, which can simply rejoin. The exception is if this host is a learner that has refused a peer's session: the
+   * voters may still accept that peer.
    */
   #needsSurvey(): boolean {
     const replica = this.#replica;
@@ -236,7 +236,8 @@ export class RecoveryPlanWatch implements AsyncDisposable {
     const found = this.#stepFor(own, this.#epoch);
     if (found === undefined) return [];
 
-    // Hosts of the newer epoch that do not respond have still replaced this one, so the advice remains to join them.
+    // Even if no host of the newer epoch responds now, that epoch has replaced this host's, so the advice is still to
+    // join it.
     const isReached = this.#reports?.some(({ epoch }) => compareEpochs(epoch, this.#epoch) > 0) === true;
     const step: Step = isReached ? found : { kind: 'join', host: own.name, voter: name };
     return [problem('newer-epoch', { name, theirs: newer.number, ours: this.#membership.epoch, step })];
@@ -299,8 +300,8 @@ export class RecoveryPlanWatch implements AsyncDisposable {
   }
 
   /**
-   * The changes that following this advice would discard, or null. Includes those of the learners that
-   * contradict this host, because `#affected` hides the problem that would name them.
+   * The changes that following this advice would discard, or null. Includes the changes of learners that contradict this
+   * host, because `#affected` suppresses the separate problem that would list them.
    */
   #lossesBy({ step, dataAtRisk }: Advice): Losses | null {
     const [own] = this.#hostsOf([this.#replica.id]);
@@ -312,8 +313,8 @@ export class RecoveryPlanWatch implements AsyncDisposable {
   }
 
   /**
-   * The hosts whose absence a problem explains. Without a quorum, its advice is about all missing voters. It
-   * also covers the hosts that object to this one, which would otherwise get a second, conflicting step.
+   * The hosts whose absence a problem explains, so that they get no problem of their own. Without a quorum, these include
+   * all missing voters, and the hosts that object to this host, which would otherwise get conflicting advice.
    */
   #affected({ name }: Member, { kind }: Step): readonly string[] {
     const lacksQuorum = kind === 'recover' || kind === 'start';

@@ -102,7 +102,7 @@ export interface Side {
   readonly name: string;
   readonly isLearner: boolean;
   readonly isOnlyVoter: boolean;
-  /** Whether the voters act on this host's claims; false for a learner whose claims do not count. */
+  /** Whether the voters act on this host's statements; false for a learner that trust/rules.ts does not trust. */
   readonly isTrusted: boolean;
   /** True if this host's history has a leader without the other host. */
   readonly leads: boolean;
@@ -143,9 +143,9 @@ export function dataAtRiskOf(step: Step, reports: readonly Report[]): DataAtRisk
 }
 
 /**
- * The learners among `claimants` that would lose their changes by a recovery on `own`, but have sent no
- * report, so that `dataAtRiskOf` misses them. A learner behind NAT responds to no survey, but makes its claim
- * over a session.
+ * The learners that would lose their changes by a recovery on `own`, but have sent no report, so that `dataAtRiskOf`
+ * misses them. `claimants` are the learners that have contradicted `own` over a session, which even a learner behind NAT
+ * can do.
  */
 export function unsurveyedAtRisk(
   step: Step,
@@ -164,9 +164,9 @@ function survivorIn(step: Step): Survivor | null {
 }
 
 /**
- * The hosts that may have changes which `kept` lacks. A host that merely lags behind is left out: its
- * settings differ too, but repeating them would undo later ones. A shorter log proves no lag if the host
- * objects to `kept`, which may have written new entries since its rollback.
+ * The hosts that may have changes which `kept`, the host whose state survives, lacks. A host that merely lags behind is
+ * left out: its settings differ too, but repeating them would undo later changes. A host that objects to `kept` counts
+ * even with a shorter log, because `kept` may have written new entries since its rollback.
  */
 export function hostsWithMore(
   kept: Pick<Report, 'id' | 'epoch' | 'lastTerm' | 'lastIndex'>,
@@ -211,9 +211,9 @@ function withinEpoch(situation: Outside, reports: readonly Report[]): Step {
   const { name } = situation.host;
   const listing = reports.filter(({ sender }) => sender === 'member');
 
-  // If all responders have a leader that this host cannot verify, the cluster probably works, and a recovery would
-  // split it. One response from a voter that the host knows rules this case out. But a learner can forge the CAs, so
-  // the recovery stays as the second choice.
+  // If all responders have a leader that this host cannot verify, the cluster probably works, and a recovery would split
+  // it. This does not apply once a known voter has responded. A learner could fake such a response with forged CAs, so a
+  // recovery remains the second choice.
   const best = listing[0] ?? reports[0];
   if (best !== undefined && reports.every(({ hasUnverifiableLeader }) => hasUnverifiableLeader))
     return { ...joinWithNewCa(name, null), ifLost: asSurvivor(best) };
@@ -332,7 +332,7 @@ function chooseHistory([a, b]: Diverged['sides']): Diverged['sides'] {
     Number(b.isTrusted) - Number(a.isTrusted) ||
     Number(b.leads) - Number(a.leads) ||
     Number(b.listsOther) - Number(a.listsOther) ||
-    // Clusters grow from one voter. So if both sides have a leader, that of the only voter is the older.
+    // Clusters grow from one voter, so if both sides have a leader, the side with a single voter has the older state.
     Number(a.isOnlyVoter) - Number(b.isOnlyVoter) ||
     Number(a.isLearner) - Number(b.isLearner) ||
     byName(a, b);

@@ -54,13 +54,13 @@ export function adviceForDiskFault(
 ): Advice | null {
   const { replica, epoch, reports } = running;
   const own = memberByReplica(replica.state, replica.id);
-  // A voter that this learner has refused keeps running, because a learner's claim does not count.
-  // Then it is this learner that needs a recovery plan.
+  // A voter whose session this learner has refused keeps running, because voters do not act on a learner's word. Then it
+  // is this learner that needs a recovery plan.
   const isRunning = fault === null && reports.some(({ id }) => id === member.nodeId);
   if (isRunning && own !== undefined && !replica.isVoter()) return adviceFor(running, own, epoch);
 
-  // Accept any host's report that it is in an earlier epoch. A later epoch would be a claim about this host,
-  // which not every host may make.
+  // Any host may say that it is in an earlier epoch. Only a trusted host may claim a later epoch, because that would make
+  // this host the outdated one.
   const number = fault?.epoch ?? epoch.number;
   const counts = number < epoch.number || replica.trust.counts('newer-epoch', member.replicaId);
   const isInOtherEpoch = number !== epoch.number && counts;
@@ -108,7 +108,7 @@ function reportsAbout(host: NodeId, { replica, reports }: RunningHost): readonly
   );
   const current = reports.filter(({ id }) => !stopped.some((one) => one === id));
 
-  // `sender` describes this host. If this host is a clone or was removed, the other host need not be.
+  // `sender` says how a responder sees this host. That this host is a clone or was removed says nothing about `host`.
   const applies = ({ sender }: Report): boolean =>
     sender === 'unknown' || (host === replica.identity.nodeId && sender === 'running');
   return current.map((report) => (applies(report) ? report : { ...report, sender: 'member' }));

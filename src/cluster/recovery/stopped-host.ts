@@ -1,6 +1,4 @@
-/**
- * The recovery plan for a host without a replica. It asks the hosts that its files name, and opens no database.
- */
+/** The recovery plan for a host whose replica is not running. It asks the hosts in cluster.json, and opens no database. */
 import { join } from 'node:path';
 import { type Losses, withLosses } from '../../api/problems/losses.ts';
 import { type Step, stepText } from '../../api/problems/recovery-steps.ts';
@@ -93,7 +91,10 @@ function hostsToAsk(host: StoppedHost): HostsToAsk {
   return { contacts, detectorByAddress: { name, role: 'learner', isTrusted: true, endpoints: [endpoint] } };
 }
 
-/** What the step of a prognosis discards; null if no data is at risk, or the kept host no longer responds. */
+/**
+ * The changes that the advised step would discard; null if there are none, or the host whose state stays no longer
+ * responds.
+ */
 export async function lossesIn(
   { dataAtRisk }: Prognosis,
   host: StoppedHost,

@@ -1,7 +1,7 @@
 /**
- * Asks other hosts for their status, to work out a recovery plan. The request is signed and needs no session,
- * so a host without a replica can send it too. Such a host also tells the others of its fault that way,
- * because nobody can ask it.
+ * Asks other hosts for their status, to work out a recovery plan. The request is signed and needs no session, so a host
+ * without a running replica can send it too. Such a host also reports its own fault in the request, because it does not
+ * listen for queries.
  */
 import { randomUUID, type X509Certificate } from 'node:crypto';
 import {
@@ -190,14 +190,14 @@ function reportOf(
   const { lastTerm = 0, lastIndex = 0 } = status ?? {};
   const ofItself = { id, name, epoch, role, lastTerm, lastIndex, voters: [], rolledBackOrDamaged: [] };
 
-  // A learner speaks only for itself. By calling a voter a clone, it could have that voter purge its data.
+  // A learner is believed only about itself. Otherwise it could call a voter a clone, and have that voter purge its data.
   if (!mayBeVoter) return { ...ofItself, hasQuorum: false, sender: sender === 'unknown' ? sender : 'member' };
   if (status !== undefined) {
     const { unfit: rolledBackOrDamaged, ...rest } = status;
     return { ...rest, rolledBackOrDamaged, id, epoch, sender };
   }
 
-  // A version that does not know the request has only its probe to go by.
+  // An older version does not know the status request, so its response to the probe is all there is.
   const hasQuorum = probe.leader !== null || probe.isLeader;
   return { ...ofItself, hasQuorum, sender, role: probe.isLeader ? 'voter' : role };
 }

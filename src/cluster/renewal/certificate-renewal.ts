@@ -22,7 +22,9 @@ const TURN_MS = 5;
  * certificates that it signs are due for renewal at once.
  */
 const RENEWAL_MS_MIN = 60 * 60 * 1_000;
-/** The pause between requests while the leader's clock is still ahead. It grows with the cluster, because all hosts ask. */
+/**
+ * The pause between requests while the leader issues certificates dated in the future. It grows with the number of hosts.
+ */
 const POSTDATED_PAUSE_MS = 10_000;
 const POSTDATED_PAUSE_MS_PER_MEMBER = 100;
 

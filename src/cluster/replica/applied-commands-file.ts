@@ -1,6 +1,6 @@
 /**
- * trail.json: a voter's list of applied commands up to its last snapshot; the log supplies the rest. Without the file,
- * the ancestry of older states is only unknown, so a failure to read or write it stops nothing.
+ * trail.json: a voter's list of applied commands up to its last snapshot; the log supplies the rest. Without the file the
+ * voter merely cannot tell whether an old state belongs to its history, so a failure to read or write it stops nothing.
  */
 import type { RaftStorage } from '../../../raft/index.ts';
 import { StateFile } from '../../lib/files/state-file.ts';
@@ -32,7 +32,7 @@ export function appliedCommandsFile(path: string, log: Log): AppliedCommandsStor
   return {
     async load() {
       const content = await file.read().catch(() => null);
-      // One changed digit would make an ancestor look foreign, so a file with a wrong digest is ignored.
+      // A corrupt value would make a healthy host seem to have another history, so a file with a wrong digest is ignored.
       if (content === null || content.digest !== digestOf([content.indexes, content.times])) return [];
       const times = sums(content.times);
       return sums(content.indexes).map((index, place) => ({ index, time: times[place] ?? 0 }));

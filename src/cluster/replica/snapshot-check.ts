@@ -20,7 +20,7 @@ export function checkSnapshots(
   machine: ClusterStateMachine,
   isConfirmedBy: (leader: ReplicaId) => boolean,
 ): void {
-  // The commit index is stored late, so this host may have acted on the end of its log before a crash.
+  // The commit index is saved lazily, so before a crash this host may have applied its whole log, and acted on it.
   const { applied, last } = node.summary();
   let hasReplayed = applied >= last.index;
   node.onApplied((index) => {
@@ -31,7 +31,7 @@ export function checkSnapshots(
     if (leader !== null && isConfirmedBy(leader)) return;
     const self = memberByReplica(current, id);
     let subject = findContradiction(current, received);
-    // This evidence relies on this host's disk, so it does not count against several voters.
+    // `findLostNetwork` assumes that this host's disk was not rolled back, so it may overrule only a sole voter.
     if (self !== undefined && hasReplayed && configuration.voters.length === 1)
       subject ??= findLostNetwork(current, received, self);
     if (subject === undefined) return;

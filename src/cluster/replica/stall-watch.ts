@@ -3,9 +3,8 @@ import type { RaftStorage } from '../../../raft/index.ts';
 
 export const STALL_SECONDS = 5;
 /**
- * The interval of the timer whose ticks measure a write's duration. Counting ticks leaves out a pause of the process or
- * the machine. It also counts a long turn of the event loop as one tick: a write takes several turns, so on a busy host
- * it is slow although the disk is not.
+ * The interval of the timer whose ticks measure a write's duration. Ticks are counted instead of time, so that neither a
+ * paused process or machine nor a busy event loop makes a healthy disk look stalled.
  */
 const TICK_MS = 100;
 const STALL_TICKS: number = (STALL_SECONDS * 1_000) / TICK_MS;

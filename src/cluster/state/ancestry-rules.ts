@@ -66,8 +66,8 @@ function continuesTokens(earlier: ClusterState, later: ClusterState): boolean {
 }
 
 /**
- * Names a network that has vanished, although its removal must wait for `confirmer` to confirm it. That is proof only
- * if that member has never applied anything beyond `earlier`.
+ * Names a network that has vanished from `later`, although a removal completes only after `confirmer` has confirmed it.
+ * That proves a lost history only if `confirmer` has never applied anything beyond `earlier`.
  */
 export function findLostNetwork(
   earlier: ClusterState,

@@ -1,7 +1,7 @@
 /**
- * The index and cluster time of each command that this host has applied, kept long after the log is compacted. Every state
- * has both values of its last command, and two histories practically never give one index the same millisecond. So this
- * list tells whether another host's state is an ancestor of this host's. It is local, and not replicated. Pure.
+ * The index and cluster time of each command that this host has applied, kept long after the log is compacted. A state
+ * records the index and time of its last command, and two histories practically never give one index the same
+ * millisecond. So this list tells whether another host's state is an ancestor of this host's. It is not replicated. Pure.
  */
 
 /** How many commands the list reaches back, at least. */

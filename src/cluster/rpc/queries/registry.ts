@@ -125,7 +125,7 @@ export const HOST_QUERIES = {
     timeoutMs: 4_000,
     needsOpenSession: true,
   },
-  /** Whether service addresses, DNS and discovery follow the log up to `index`. The host waits up to 3 s. */
+  /** Whether service addresses, DNS and discovery have applied the log up to `index`. The host waits up to 3 s. */
   'catalog-applied': {
     allowed: 'member',
     request: { index: integer(0) },
@@ -151,7 +151,10 @@ export const HOST_QUERIES = {
     response: openObject({
       runtime: oneOf('Docker', 'Podman'),
       faults: list(portFault, FORWARDED_PORTS_MAX),
-      /** The faults with the cause `other-protocol`, for which agents up to 0.6.0 would reject all of `faults`. */
+      /**
+       * The faults with the cause `other-protocol`. They are separate, because agents up to 0.6.0 would reject `faults`
+       * with one.
+       */
       protocolFaults: optional(list(portFault, FORWARDED_PORTS_MAX)),
     }),
     timeoutMs: 2_000,
@@ -165,8 +168,9 @@ export const HOST_QUERIES = {
     timeoutMs: 5_000,
   },
   /**
-   * The host's forwarded ports, once it follows the log up to `index`. An entry host tests the TCP port `connectTo`. With `at`,
-   * a host that lacks this address does neither; agents up to 0.5.0 ignore it, and leave out `hasAddress`.
+   * The state of the host's forwarded ports, once it has applied the log up to `index`. A host that accepts the forwarded
+   * traffic also tests the TCP port `connectTo`. If `at` is given and the host lacks that address, it neither waits nor
+   * tests. Agents up to 0.5.0 ignore `at`, and leave out `hasAddress`.
    */
   ports: {
     allowed: 'member',

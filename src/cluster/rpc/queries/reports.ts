@@ -60,8 +60,8 @@ export const containerReport = openObject({
   truncated: boolean,
   warnings,
   /**
-   * When this host last heard from each member that it has lost contact with. Learners have no other way to know that
-   * of each other.
+   * When this host last heard from each member that it has lost contact with. Learners have no sessions with each other,
+   * so this is how they learn that another learner is down.
    */
   lost: list(openObject({ replica: replicaId, agoMs: integer(0, 2 ** 42) }), LEASES_MAX),
 });

@@ -1,5 +1,6 @@
 /**
- * A host's list: all that it tells the cluster about its containers, and the changes between two lists. Pure.
+ * A host's container list, which has all that it tells the cluster about its containers, and the changes between two
+ * lists. Pure.
  */
 import {
   CONTAINER_NAMES_MAX,
@@ -168,7 +169,7 @@ export function isWithinLimits(list: HostList): boolean {
   );
 }
 
-/** The part of a list that the log would accept from a host, which speaks only for its own addresses. */
+/** The part of a list that the log would accept from a host: a host may announce only addresses in its own subnets. */
 export function allowedPart(state: ClusterState, host: NodeId, list: HostList): HostList {
   return {
     containers: list.containers.filter((container) => holdsAddresses(state, host, container)),

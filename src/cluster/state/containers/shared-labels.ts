@@ -1,5 +1,5 @@
 /**
- * What hosts share about their containers on networks with `--share-labels`. It has a budget apart from DNS
+ * What hosts share about their containers on networks with `--share-labels`. Its size limit is separate from that of DNS
  * names. Pure.
  */
 import {
@@ -49,8 +49,8 @@ export const labelGroups = array(labelGroup);
 const ALWAYS_SHARED = /^com\.docker\.compose\.(project|service)$/;
 
 /**
- * Whether the first component of a label's key is one of `prefixes`. Case is ignored, as by Traefik, and
- * `caddy_0` counts as `caddy`, so that no route lacks its middleware.
+ * Whether the first component of a label's key is one of `prefixes`. Case is ignored, as by Traefik, and `caddy_0` counts
+ * as `caddy`. Otherwise a proxy could get a route's labels without those of its middleware.
  */
 export function hasPrefix(key: string, prefixes: readonly string[]): boolean {
   const [first = ''] = key.toLowerCase().split('.', 1);
@@ -81,7 +81,10 @@ export function countSidecars(groups: readonly LabelGroup[]): number {
   return addresses.length - new Set(addresses).size;
 }
 
-/** The part of a host's groups that their networks share, with addresses in that host's slices. */
+/**
+ * The part of a host's groups that may be shared: those on networks with `--share-labels`, with addresses in that host's
+ * slices, and only the selected labels.
+ */
 export function allowedGroups(
   { networks, slots }: NetworkSlices,
   host: NodeId,

@@ -1,7 +1,7 @@
 /**
- * Keeps the addresses of hosts that joined after the snapshot from which the cluster was restored. The state does not
- * know them, so each asks for its former subnet and slot (the number that selects its slices of named networks) by
- * itself, and a new machine that restores the snapshot avoids the ones that they probably have. Pure.
+ * Keeps the addresses of hosts that joined after the snapshot from which the cluster was restored. The restored state
+ * does not know these hosts, so each requests its former subnet and slot (the number that selects its slices of named
+ * networks). A new machine that restores the snapshot avoids the subnets and slots that they probably have. Pure.
  */
 import { subnetRange } from '../../../config/network-config.ts';
 import { exactSubnetCount, subnetSize } from '../../../config/subnet-range.ts';
@@ -44,7 +44,7 @@ export function withFormerPlace(state: ClusterState, plain: Acquire, former: For
   const command = isChosen || keepsSubnet(plain) || !keepsSubnet(exact) ? plain : exact;
   if (lastSlot === null) return command;
   const slotted = { ...command, slot: lastSlot };
-  // Once hosts have expired, the leader chooses the slot of a command that names none.
+  // Once ephemeral hosts have been removed, the leader picks the slot of a command that names none, so it must be named.
   if (state.expired.length > 0) return slotted;
   return after(state, slotted).slots.get(nodeId) === after(state, command).slots.get(nodeId)
     ? command

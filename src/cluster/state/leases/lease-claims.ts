@@ -1,6 +1,7 @@
 /**
- * Finds what a command would take from another host's lease: a VXLAN MAC, or the address of a host that is not a member. The
- * leader checks this, because older members would apply a command that only a newer state machine refuses. Pure.
+ * Finds what a command would take from another host's lease: a VXLAN MAC, or the address of a host that is not a member.
+ * The leader checks this, and not the state machine: older members would apply a command that newer ones refuse, and
+ * their states would diverge. Pure.
  */
 
 import { groupBy } from '../../../lib/collections/group-by.ts';
@@ -40,8 +41,8 @@ export function addressClaims(state: ClusterState, command: Announcement): reado
 }
 
 /**
- * The non-members' leases at the address that a `member-update` announces. The address in a member record
- * counts as evidence for a lease, so changing it needs the same proof.
+ * The non-members' leases at the address that a `member-update` announces. The leader later accepts the address in a
+ * member record as proof for taking over such a lease, so changing the record needs the same proof.
  */
 function recordClaims(
   { members, leases }: ClusterState,
@@ -74,7 +75,10 @@ interface Device {
   readonly mac: Mac;
 }
 
-/** The VXLAN devices in a command whose MACs the host neither has, nor inherits with a lease that was left at its address. */
+/**
+ * The VXLAN devices in a command whose MACs are new: in none of the host's leases, nor in a non-member's lease at its
+ * address.
+ */
 export function newDevices(state: ClusterState, command: Announcement): readonly Device[] {
   if (command.kind === 'member-update') return [];
   const { nodeId, attributes } = command;

@@ -310,8 +310,8 @@ function attributesConflict(
 }
 
 /**
- * The refusal for a WireGuard key that another host has: peers keep one endpoint per key, and would no longer reach
- * that host. A lease that was left at this host's address is no conflict, because it is its own lease from flannel.
+ * The refusal for a WireGuard key that another host has: peers keep one endpoint per key, and would no longer reach that
+ * host. A non-member's lease at this host's address is no conflict, because that is this host's own lease from flannel.
  */
 function keyConflict(state: ClusterState, nodeId: NodeId, attributes: LeaseAttributes): UserError | null {
   const key = attributes.wireguard?.publicKey;

@@ -1,6 +1,6 @@
 /**
- * node.json: what an agent with `--kube-subnet-mgr` leaves for the next agent, for `doctor` and for `down`. It describes
- * the running kernel, so it is below the run directory, and ends with a reboot. A damaged file counts as missing.
+ * node.json: what an agent with `--kube-subnet-mgr` saves for the next agent, for `doctor` and for `down`. It describes
+ * the running kernel, so it is in the run directory, and disappears with a reboot. A damaged file counts as missing.
  */
 
 import { existsSync } from 'node:fs';

@@ -41,7 +41,7 @@ export function wideningAdvice(range: SubnetRange, occupied: readonly Cidr[]): s
   ];
   if (bounds.length > 0) return `Widen the range of subnets with ${onVoter(bounds)}.`;
 
-  // Only a bound that has its default follows a new network.
+  // A bound moves with a changed network only if it has its default value, so a custom SubnetMin is reset.
   const reset = range.min === whole.min ? [] : [`${prefix}SubnetMin=`];
   const doubled = cidrOf(cidrBase(range.network), Math.max(0, cidrLength(range.network) - 1));
   const isFree =

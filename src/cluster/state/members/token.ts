@@ -60,9 +60,9 @@ export const BINDING_LEVEL = 10;
 const BINDING_ID_LENGTH = 10;
 
 /**
- * The id of a binding token, which keeps its hosts learners until `member promote`. Such a token is marked by an id
- * that repeats the start of its hash, where other ids are random. A new field would raise the cluster's feature level,
- * and lock out the older hosts that join with such tokens.
+ * The id of a binding token, which keeps its hosts learners until `member promote`. Such a token is recognised by its id,
+ * which is the start of its secret's hash, while other ids are random. A new field would raise the cluster's feature
+ * level, and lock out the older hosts that join with such tokens.
  */
 export function bindingId(secretHash: string): string {
   return secretHash.slice(0, BINDING_ID_LENGTH);

@@ -69,8 +69,9 @@ export function desiredConfiguration({
   const asked = idsOf(learners.filter((one) => one.wantsVoter === true));
   const unasked = idsOf(learners.filter((one) => one.wantsVoter === null));
   const demoted = idsOf(voters.filter((one) => one.wantsVoter === false));
-  // Only a change that nobody asked for waits until a learner is stable, which starts over with every leader. A learner
-  // that was promoted, or that replaces a demoted or removed voter, only has to have caught up.
+  // Only an automatic promotion waits until the learner has been healthy for a while, a wait that every new leader
+  // restarts. A learner that a user has promoted, or that replaces a demoted or removed voter, only has to have caught
+  // up.
   const isVacancy = demoted.length > 0 || voters.length % 2 === 0;
   const requested = isVacancy ? [...asked, ...unasked] : asked;
   const ready = new Set([...health.stable, ...requested.filter((id) => health.caughtUp.has(id))]);
