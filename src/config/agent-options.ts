@@ -280,10 +280,7 @@ export async function readAgentOptions(path: string): Promise<RawAgentOptions> {
   return (await new StateFile(path, AGENT_OPTIONS_FORMAT).read()) ?? {};
 }
 
-/**
- * Writes agent.json if the options have changed. At most restarts they have not, so nothing waits for the
- * disk.
- */
+/** Writes agent.json only if the options have changed, so that most restarts do not wait for the disk. */
 export async function writeAgentOptions(path: string, options: RawAgentOptions): Promise<void> {
   const file = new StateFile(path, AGENT_OPTIONS_FORMAT);
   await file.read().catch(() => null); // a damaged file is replaced

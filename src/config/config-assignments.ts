@@ -58,7 +58,8 @@ export function applyAssignments(current: object, assignments: readonly Assignme
     );
   }
   const { MTU: mtu, ...backend } = sectionOf(json, 'Backend');
-  // flannel's wireguard backend has WireGuard's options in `Backend`, and no VXLAN options. Both sets are kept.
+  // For flannel's wireguard backend, `Backend` holds WireGuard's options and no VXLAN options. So move the
+  // current WireGuard options there; the VXLAN options are restored below.
   const isWireguard = isSameKey(String(backend['Type']), 'wireguard');
   if (isWireguard)
     json = withKey(json, 'Backend', {
@@ -68,7 +69,8 @@ export function applyAssignments(current: object, assignments: readonly Assignme
     });
   const result = orThrow(networkConfigFromJson(json));
   for (const { path, value } of assignments) {
-    // Other ignored keys are left over from the old settings, such as the options of the previous backend.
+    // Only an ignored key that was assigned now is an error. Others are leftovers, such as the previous
+    // backend's options.
     const warning = result.warnings.find(({ ignoredKey = '' }) =>
       path.some((key) => isSameKey(key, ignoredKey)),
     );
@@ -89,7 +91,10 @@ function inSection([key, second]: Assignment['path'], config: NetworkConfig): st
   return meant.length === 0 ? undefined : `There is no key "${key}": did you mean ${meant.join(' or ')}?`;
 }
 
-/** Drops subnet bounds that only hold their defaults if the keys that those defaults depend on are changed. */
+/**
+ * Drops SubnetMin and SubnetMax if they have their default values and the network or subnet length is being
+ * changed, so that the defaults are computed again.
+ */
 function withoutStaleBounds(current: Json, assignments: readonly Assignment[]): Json {
   const stale = RANGES.filter(({ sources }) =>
     assignments.some(({ path }) => sources.some((key) => isSameKey(key, path[0]))),

@@ -27,7 +27,10 @@ export function mayEncrypt(type: string): boolean {
   return type === 'wireguard' || NEAREST_BACKENDS.get(type) === 'wireguard';
 }
 
-/** The setting that keeps a backend of flannel, or comes nearest to it. */
+/**
+ * The `Backend` setting to use in place of one of flannel's backends: the same type, or the nearest supported
+ * one.
+ */
 export function backendSetting(type: string): string {
   return `"Backend": {"Type": "${NEAREST_BACKENDS.get(type) ?? type}"}`;
 }

@@ -124,7 +124,10 @@ export const HOST_LABELS_BYTES_MAX = 512 << 10;
 export const LABELS_BYTES_MAX = 3 << 20;
 /** The maximum number of exposed ports that proxies see of a container. The lowest are kept. */
 export const SHARED_PORTS_MAX = 2_048;
-/** The maximum number of a host's containers that proxies see with another container's address. */
+/**
+ * The maximum number of a host's sidecars: containers that are shown to proxies with another container's
+ * address.
+ */
 export const SIDECARS_MAX = 256;
 /** The maximum number of entries of `--allow-from`, of `--allow-to`, and of a container's label. */
 export const ALLOW_ENTRIES_MAX = 64;
@@ -135,7 +138,10 @@ export const IDENTITIES_BYTES_MAX = 2 << 20;
 export const DENIALS_MAX = 1_024;
 export const DENIAL_DAYS = 7;
 
-/** The maximum size of one host's names and labels as JSON, for them to travel outside the log. */
+/**
+ * The maximum size of one host's names and labels as JSON when hosts exchange them directly, without the Raft
+ * log.
+ */
 export const HOST_LIST_BYTES_MAX = 2 << 20;
 /** The maximum number of prefixes that `--share-labels` can list. */
 export const LABEL_PREFIXES_MAX = 16;

@@ -43,7 +43,8 @@ export function destinationMistake(item: string): string {
   const range = parseCidr(`${address}/${length}`);
   if (range === undefined) return 'needs a prefix length from 0 to 32 after the slash.';
   if (cidrBase(range) !== address) {
-    // The advice keeps the project and the ports, without which it would open more.
+    // Repeat the project and the ports in the advice: without them, the suggested entry would allow more
+    // traffic.
     const before = owner === undefined ? '' : `${owner}=`;
     const after = ports === '' ? '' : `:${ports}`;
     return `is not the start of a subnet. Write ${before}${address}${after} for one address, or ${before}${range}${after} for the subnet.`;

@@ -119,7 +119,8 @@ export function networkConfigFromJson(value: unknown, manager: SubnetManager = '
 export function networkConfigFromOptions(options: NetworkOptions, fileText?: string): NetworkConfigResult {
   const result = applyOptions(options, fileText);
   if (result.ok) return result;
-  // flannel's messages name keys, not options. An option is to blame if the error is another without it.
+  // flannel's messages name keys, not options. So blame each option whose removal changes or clears the
+  // error.
   const blamed = Object.keys(options).filter((key) => {
     const without = applyOptions({ ...options, [key]: undefined }, fileText);
     return without.ok || without.refusal.text !== result.refusal.text;

@@ -22,7 +22,10 @@ const KEY = 'NetworkPool';
  */
 const SPECIAL: readonly Cidr[] = ['0.0.0.0/8', '127.0.0.0/8', '169.254.0.0/16', '224.0.0.0/3'].map(toCidr);
 
-/** Reads the pool. Undefined for the default pool, so that writing it out needs no newer feature level. Throws an InputError. */
+/**
+ * Reads the pool. Returns undefined for the default pool, so that a configuration that spells out the default
+ * needs no newer feature level. Throws an InputError.
+ */
 export function readNetworkPool(fields: FlannelFields): Cidr | undefined {
   const text = fields.text(KEY, DEFAULT_NETWORK_POOL);
   const pool = parseContainerRange(text, [POOL_LENGTH_MIN, POOL_RANGE_LENGTH]);

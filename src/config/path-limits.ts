@@ -16,7 +16,10 @@ export const RUN_DIR_BYTES_MAX = 96;
 /** Describes the paths that `isUsablePath` accepts, for error messages. */
 export const USABLE_PATH: string = `path of up to ${PATH_BYTES_MAX} bytes, with names of up to ${NAME_BYTES_MAX} bytes and no control characters`;
 
-/** Whether files can be created at or below a path. A line break would also become syntax in a systemd unit. */
+/**
+ * Whether files can be created at or below a path. Control characters are rejected too, because a line break
+ * would corrupt a systemd unit that names the path.
+ */
 export function isUsablePath(path: string): boolean {
   return (
     Buffer.byteLength(path) <= PATH_BYTES_MAX &&

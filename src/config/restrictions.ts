@@ -243,7 +243,10 @@ export function isExcepted(network: Restrictions, { project, to, port }: Outboun
   );
 }
 
-/** The narrowest entry of `--allow-to` that the network would take, and that permits the connection. */
+/**
+ * The narrowest `--allow-to` entry that permits the connection. It names the project only if the policy is
+ * `enforce`.
+ */
 export function missingException({ policy }: Restrictions, { project, to, port }: Outbound): string {
   const target = port === null ? to : `${to}:${port}`;
   const owner = policy === 'enforce' && project !== null ? projectEntry(project) : undefined;

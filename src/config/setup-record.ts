@@ -58,7 +58,10 @@ export async function readInitPeers(dataDir: string): Promise<readonly Ip[]> {
   return parseAddressList(record?.request.peers ?? '')?.map(({ ip }) => ip) ?? [];
 }
 
-/** Records a successful command. A later command for the same cluster can only add `--docker`. */
+/**
+ * Records a successful `init` or `join`. If the file already describes this cluster, only `docker` can
+ * change, to true.
+ */
 export async function recordSetup(dataDir: string, setup: Omit<SetupRecord, 'formatVersion'>): Promise<void> {
   const before = await readSetupRecord(dataDir);
   const kept = before?.clusterId === setup.clusterId ? before : null;

@@ -71,7 +71,7 @@ const answer = object({
 });
 type Answer = Parsed<typeof answer>;
 
-/** How long the result of a request is remembered. No host repeats a request later than that. */
+/** How long the result of a request is remembered. No host repeats a request after this time. */
 const ANSWER_LIFETIME_MS = 10 * 60_000;
 
 const STATE = {
@@ -125,11 +125,17 @@ const STATE = {
    */
   ports: optional(forwardedPorts),
   publications: byHost('ports', publications),
-  /** A clock in ms that runs only under a leader, by which ephemeral hosts age. Zero below feature level 11. */
+  /**
+   * A clock in ms that runs only while there is a leader. It measures how long an ephemeral host has been
+   * gone. Zero below feature level 11.
+   */
   leaderTime: optional(integer(0)),
   /** The replica ids of the ephemeral hosts that were removed because they were gone, the oldest first. */
   expired: optional(list(replicaId, EXPIRED_MAX)),
-  /** The permanent hosts of earlier epochs that have yet to join again. Empty below feature level 11. */
+  /**
+   * The non-ephemeral hosts that have not joined again since the cluster was recovered. Empty below feature
+   * level 11.
+   */
   awaited: optional(list(nodeId, LEASES_MAX)),
 };
 export type ClusterState = Required<ObjectOf<typeof STATE>>;

@@ -1,7 +1,7 @@
 /**
- * This host's clock for the cluster time. It runs with the monotonic clock, and is never behind the log. The leader's
- * clock is authoritative: the other members set theirs by it, and a leader that has not measured the time consults the
- * voters before it stamps its first command. Learners have no say.
+ * This host's clock for the cluster time. It runs with the monotonic clock, and is never behind the log. The
+ * leader's clock is authoritative: the other members set theirs by it, and a leader whose own time is only an
+ * estimate asks the voters before it timestamps its first command. Learners are not asked.
  */
 import type { RaftStatus, ReplicaId } from '../../../raft/index.ts';
 import { deadline } from '../../lib/async/deadline.ts';
@@ -57,7 +57,7 @@ export class ClusterClock {
     if (state !== null) this.#anchor = observeStamp(this.#anchor, state.time, performance.now());
   }
 
-  /** The time that the leader may act on. Only the leader calls this. */
+  /** The time for the leader's timestamps and expiry decisions. Only the leader calls this. */
   async leaderTime(): Promise<ClusterTime> {
     if (this.#basis !== 'measured') {
       this.#consulting ??= this.#consultVoters();

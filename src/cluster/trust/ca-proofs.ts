@@ -1,7 +1,7 @@
 /**
  * Tracks the hosts that have proved that they hold the CA key, which only voters get. That is how a host
- * learns of a promotion that it has missed. A demoted voter may keep its key, so a proof ends with the next
- * configuration or CA.
+ * learns of a promotion that it has missed. A demoted voter may keep its key, so a proof expires when the
+ * Raft configuration or the CA changes.
  *
  * After many CA replacements, a leader's chain no longer reaches back to the CA that an absent host knows. A
  * voter in that host's own log then vouches for the leader that it follows. Such a voter could lead the host
@@ -33,7 +33,7 @@ export interface Voucher {
   readonly cas: CaChain;
 }
 
-/** What this host knew when a proof was made. */
+/** The Raft configuration and the CA at the time of a proof. The proof expires when either changes. */
 interface Basis {
   readonly configuration: Configuration;
   readonly caCert: string;
@@ -93,14 +93,15 @@ export class CaProofs {
   }
 
   /**
-   * Asks the host at the endpoint that a voucher has named as its leader's. Resolves with the replica id of
-   * that host if it has the key of the voucher's CA, or of a successor; otherwise with null.
+   * Challenges the host at `endpoint`, which the voucher has named as its leader. Resolves with that host's
+   * replica id if it has the key of the voucher's CA, or of a successor; otherwise with null.
    */
   async requestVouched(voucher: Voucher, endpoint: Endpoint, signal: AbortSignal): Promise<ReplicaId | null> {
     const basis = this.#currentBasis();
     const [ca] = voucher.cas;
     if (ca === undefined || !basis.configuration.voters.includes(voucher.id)) return null;
-    // A CA that this host knows needs no voucher, and a demoted voter may have the key of a replaced one.
+    // Refuse if this host already knows the voucher's CA: the current CA needs no voucher, and a demoted
+    // voter may still have the key of a replaced CA.
     if (haveCommonCa([ca], chainOf(basis.caCert))) return null;
 
     let leaf: X509Certificate | undefined;
@@ -112,7 +113,8 @@ export class CaProofs {
     const replicaId = leaf && certificateNames(leaf)?.replicaId;
     if (!hasKey || leaf === undefined || replicaId === undefined) return null;
 
-    // A member record still decides, so the host cannot take the id of another member, or a retired one.
+    // `isReplica` still checks the member records, so the host cannot take another member's id or a retired
+    // id.
     const { credentials, state } = this.#replica;
     this.#vouched = { replicaId, publicKey: keyOf(leaf), basis };
     if (!credentials.isReplica(leaf, replicaId, state)) return null;
@@ -121,9 +123,9 @@ export class CaProofs {
   }
 
   /**
-   * Whether a voter has vouched for this key of a replica. That ends with the next configuration or CA, like
-   * a proof, unless this host still follows the key's owner. The log that such a leader sends may replace the
-   * voucher and the CA before it reaches the leader's own member record.
+   * Whether a voter has vouched for this key of a replica. Vouching expires when the configuration or the CA
+   * changes, unless the replica is this host's leader: its log may change both before the entry with its own
+   * member record arrives.
    */
   #isVouchedFor(replicaId: ReplicaId, publicKey: string): boolean {
     const vouched = this.#vouched;

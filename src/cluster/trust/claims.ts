@@ -1,6 +1,6 @@
 /**
- * Reports the claims that learners make about this host, such as that it was rolled back or removed, for as
- * long as each is upheld. This host does not act on them (rules.ts).
+ * Reports the claims that learners make about this host, such as that it was rolled back or removed, until
+ * each is withdrawn or expires. This host does not act on them (rules.ts).
  */
 
 import type { ReplicaId } from '../../../raft/index.ts';
@@ -12,8 +12,9 @@ import type { Log } from '../../lib/logging/log.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 
 /**
- * How long a claim is shown after it was last made, unless it is withdrawn. The claim of a rollback stays:
- * this host's further writes make the learner accept its sessions again, but bring back no lost change.
+ * How long a claim is shown after it was last made, unless it is withdrawn. A rollback claim never expires:
+ * once this host has written enough new entries the learner stops repeating the claim, but the changes are
+ * still lost.
  */
 const SHOWN_MS: Readonly<Record<ClaimKind, number>> = {
   rollback: Number.POSITIVE_INFINITY,
@@ -50,8 +51,8 @@ interface Claim {
   /** When the claim was last made. */
   readonly atMs: number;
   /**
-   * The host that had the replica id when the claim was made. Restored voters assign a replica id a second
-   * time, and its new owner has claimed nothing.
+   * The host that had the replica id when the claim was made. Voters that were restored from a backup may
+   * give that id to another host, which must not inherit the claim.
    */
   readonly owner: NodeId | undefined;
 }

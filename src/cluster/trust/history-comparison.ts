@@ -48,7 +48,8 @@ export function compareHistories(
 ): Verdict {
   const other = response.position;
   if (hasLostEntries(other, before) || hasLostEntries(after, other)) return 'diverged';
-  // The other host has applied as many entries as this one, but not this host's join.
+  // The other host does not know this host although it has applied as many entries, so its log lacks this
+  // host's join.
   if (response.sender === 'unknown' && other.appliedIndex >= before.appliedIndex) return 'diverged';
 
   const comparable = [after, before].find((own) => haveCommonIndex(own, other));
@@ -57,8 +58,8 @@ export function compareHistories(
 }
 
 /**
- * True if `replica` has lost committed entries: as the only voter or a current leader it must have all that
- * another host had applied `earlier` (Raft paper, 5.4), but its log is too short.
+ * True if `replica` has lost committed entries. An only voter or a current leader must have every entry that
+ * another host had applied at the position `earlier` (Raft paper, 5.4).
  */
 function hasLostEntries(replica: HistoryPosition, earlier: HistoryPosition): boolean {
   const mustHaveAll = replica.isOnlyVoter || (replica.isLeader && replica.term >= earlier.term);

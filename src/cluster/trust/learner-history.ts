@@ -33,7 +33,8 @@ export async function compareWithLearner(
   replica: ComparingReplica,
   learner: ReplicaId,
 ): Promise<LearnerVerdict> {
-  // In a busy cluster the learner is always a few entries behind, at a state that this host has just had.
+  // Collect this host's recent states: in a busy cluster the learner is always a few entries behind, so only
+  // an earlier state can match.
   const positions: HistoryPosition[] = [];
   const remember = (): void => {
     const { raft, state, isOnlyVoter } = replica;

@@ -65,7 +65,10 @@ export class Trust {
    * versions up to 0.9.0 fail the proof as candidates, and pass it once they lead.
    */
   readonly #nextProofMs = new Map<string, number>();
-  /** The peers that cannot verify members without a record, and so reject them as non-members. */
+  /**
+   * The peers whose CA is too old to verify newer members' certificates, and which therefore reject those as
+   * non-members.
+   */
   readonly #withOutdatedCa = new Set<ReplicaId>();
   readonly #closed = new AbortController();
 
@@ -155,8 +158,8 @@ export class Trust {
   }
 
   /**
-   * Resets the records of the time without a leader, once there is one. To be called when the leader may have
-   * changed.
+   * Once there is a leader, resets what was tracked without one: the pacing of votes, and claims of
+   * leadership. To be called when the leader may have changed.
    */
   update(): void {
     if (this.#replica.raft.leader === null) return;
@@ -190,7 +193,8 @@ export class Trust {
     const verdict = verdictOnLearner(message, raft);
     if (verdict !== 'in-turn') return verdict === 'accept';
 
-    // A candidate repeats its request until the response arrives, so only a new term costs it a turn.
+    // A candidate repeats its request until the response arrives, so only a request with a new term is
+    // rate-limited.
     return message.term <= raft.term || this.#turns.take(message.from, replica.staleMs());
   }
 

@@ -1,7 +1,7 @@
 /**
- * Paces the votes for candidates that do not count as voters. Each such vote ends the election that is under
- * way, so a faulty learner could keep the cluster without a leader. The known voters therefore get some
- * rounds first, and more after each such vote that has elected nobody. Reads no clock.
+ * Rate-limits this host's votes for candidates that it does not know to be voters. Each such vote ends the
+ * election that is under way, so a faulty learner could keep the cluster without a leader. The known voters
+ * therefore get some rounds first, and more after each such vote that has elected nobody. Reads no clock.
  */
 import type { ReplicaId } from '../../../raft/index.ts';
 import { backoffMs } from '../../lib/async/backoff.ts';

@@ -8,13 +8,13 @@ import type { ClusterState } from '../state/state.ts';
 const VOTERS = 3;
 
 export function absentPeers(state: ClusterState, voters: readonly ReplicaId[]): Problem | null {
-  // Only a single voter is reported: a cluster with two has had three, and lost one.
+  // Report only a cluster with one voter. A cluster with two voters once had three, so its peers did join.
   if (voters.length !== 1) return null;
   const members = [...state.members.values()];
   const learners = members.filter(({ replicaId }) => !voters.includes(replicaId));
   const chosen = voters.length + learners.filter(({ wantsVoter }) => wantsVoter === true).length;
   if (chosen >= Math.min(VOTERS, state.peers.length)) return null;
-  // After a recovery, the other hosts have only their leases.
+  // Leases show presence too: after a recovery, the other hosts have a lease but no member record yet.
   const leased = [...state.leases.values()].flatMap(({ attributes }) => [
     attributes.publicIp,
     attributes.publicIpv6,

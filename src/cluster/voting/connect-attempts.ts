@@ -12,7 +12,7 @@ import type { Attempt } from './connectivity.ts';
 
 /** The timeout for one connection. It allows for one lost SYN. */
 const CONNECT_MS = 2_000;
-/** How long a prober waits for the record of a host that has just joined. */
+/** How long a prober waits for the member record of a target that has just joined. */
 const RECORD_MS = 500;
 const PROBER_MS: number = RECORD_MS + CONNECT_MS + 1_000;
 

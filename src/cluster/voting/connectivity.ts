@@ -23,9 +23,9 @@ export function failedProbers(
 }
 
 /**
- * The candidates that must not be promoted together with the others: those that a voter cannot connect to. If there are
- * none, but the candidates cannot connect to each other, only one is blocked, because the rest may be able to connect
- * to a different candidate.
+ * The candidates that must not be promoted together with the others: those that a voter cannot connect to. If
+ * the voters reach all candidates but these cannot reach each other, only one candidate is returned: the rest
+ * may work with its replacement.
  */
 export function blockedCandidates(
   attempts: readonly Attempt[],

@@ -115,7 +115,8 @@ export class VoterChanges {
     const target = desiredConfiguration({ ...input, blocked });
     if (target === null) return null;
     if (!isMajority(target.voters, isActive)) {
-      // Demotions wait while they would cost the quorum. Hosts are still added and removed.
+      // The target would lack a majority of active voters, so postpone all changes of role. Hosts are still
+      // added and removed.
       const undecided = members.map((member) => ({ ...member, wantsVoter: null }));
       return desiredConfiguration({ ...input, members: undecided, blocked: learners });
     }

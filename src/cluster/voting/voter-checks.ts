@@ -62,7 +62,7 @@ export class VoterChecks {
   readonly #running = new Set<'promotion' | 'candidates' | 'voters'>();
   readonly #learners = new Map<ReplicaId, Failure | 'passed'>();
   readonly #voters = new Map<ReplicaId, Failure>();
-  /** The future voters, for which the last check of a promotion has succeeded. */
+  /** The planned set of voters for which the last check of a promotion succeeded, and when. */
   #cleared: { readonly voters: string; readonly atMs: number } | null = null;
   /** The connected voters at the last check of the voters. */
   #checked: { readonly voters: string; readonly atMs: number } | null = null;
@@ -115,7 +115,8 @@ export class VoterChecks {
       .map(({ id }) => id);
     if (due.length === 0) return;
     const blocked = this.blockedLearners;
-    // A host that was blocked by another candidate stays blocked while that one could be promoted with it.
+    // Repeat the probe from a candidate that failed to connect before, as long as the two could be promoted
+    // together.
     const isPartner = (id: ReplicaId): boolean => !blocked.has(id) && candidates.some((one) => one.id === id);
     const probersOf = (id: ReplicaId) => [...voters, ...(blocked.get(id) ?? []).filter(isPartner)];
     this.#start('candidates', [...new Set(due.flatMap(probersOf))], due, (attempts) => {

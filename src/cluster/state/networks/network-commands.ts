@@ -1,4 +1,7 @@
-/** Applies the commands about named networks, and keeps the slots of the hosts in step with their leases. Pure. */
+/**
+ * Applies the commands about named networks, and gives each host with a lease a slot: the number of its slice
+ * (subnet) in every network's range. Pure.
+ */
 
 import { isDeepStrictEqual } from 'node:util';
 import { NETWORKS_MAX, SIDECARS_MAX } from '../../../config/limits.ts';
@@ -188,7 +191,9 @@ export function confirmRemoval(state: ClusterState, command: CommandOf<'network-
   return { state: { ...state, networks }, result: { kind: 'network-removed' } };
 }
 
-/** The record of a removed network that waits for these hosts; none if there is no host left to wait for. */
+/**
+ * The network, marked as waiting for these hosts to remove it; an empty list if no host is left to wait for.
+ */
 function removedOn(network: NamedNetwork, hosts: readonly NodeId[]): readonly NamedNetwork[] {
   return hosts.length === 0 ? [] : [{ ...network, removingOn: hosts }];
 }

@@ -1,6 +1,7 @@
 /**
- * The stable addresses of services, which are the containers with one value of the label `io.tsflannel.service` on one named
- * network. The addresses come from slice 0 of the network's range, which no host holds. Pure.
+ * The stable addresses of services, which are the containers with one value of the label
+ * `io.tsflannel.service` on one named network. The addresses come from slice 0, the first subnet of the
+ * network's range, which no host gets. Pure.
  */
 import { createHash } from 'node:crypto';
 import { SERVICE_REUSE_MS, SERVICES_MAX } from '../../../config/limits.ts';
@@ -66,7 +67,10 @@ export function serviceCapacity(range: Cidr): number {
   return Number(cidrSize(servicePool(range))) - RESERVED - 1;
 }
 
-/** The addresses after these services have asked for one. A service gets none if there is no room. The same list if nothing changes. */
+/**
+ * The list of addresses, with one added for each `wanted` service that has none, as far as there is room.
+ * Returns the same array if nothing changes.
+ */
 export function assignAddresses(
   state: ServiceState,
   wanted: readonly ServiceId[],

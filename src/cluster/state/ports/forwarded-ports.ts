@@ -59,7 +59,7 @@ function mappingList<T extends PortMapping>(parse: Parser<T>): Parser<readonly T
 }
 
 /**
- * What the data plane knows of forwarded ports. `slots` are those of the ports' entry hosts and target hosts.
+ * What the data plane knows of forwarded ports. `slots` has the number of each entry host and target host.
  */
 export const portsView = object({ list: forwardedPorts, slots: list(hostSlot, LEASES_MAX) });
 export type PortsView = Parsed<typeof portsView>;

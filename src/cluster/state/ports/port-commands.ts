@@ -64,8 +64,8 @@ export function portsWithout({ ports }: ClusterState, host: NodeId): ClusterStat
 }
 
 /**
- * The publications of the ports that are forwarded to the host, each once. Returns the same array if all
- * qualify.
+ * Filters a host's reports about published ports: keeps one for each port that is forwarded to that host.
+ * Returns the same array if none is dropped.
  */
 export function allowedPublications(
   { ports }: ClusterState,
