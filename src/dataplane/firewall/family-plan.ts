@@ -91,7 +91,10 @@ export interface FamilyPlan {
   readonly podBridges: readonly BridgeRange[];
   /** Whether the chains of nftables may keep clients out that iptables admits. */
   readonly needsNativeChains: boolean;
-  /** The zones of the routing filter; null if another program has turned forwarding on, so that the host gets none. */
+  /**
+   * The interfaces by role, for the routing filter; null if another program has turned forwarding on, so that
+   * no filter is needed.
+   */
   readonly zones: RoutingZones | null;
   /** The main table, then its variants for a kernel that refuses a feature. */
   readonly main: readonly [MainVariant, ...MainVariant[]];
@@ -206,8 +209,8 @@ export function planForwarding(plan: FamilyPlan, checked: FirewallConfig | null)
 }
 
 /**
- * Places the routing filter in iptables or nftables. It is in iptables wherever a foreign accept there may
- * have to override it.
+ * Places the routing filter, which blocks forwarding between the host's LANs, in iptables or nftables.
+ * iptables is chosen wherever a foreign accept rule in iptables may have to override the filter.
  */
 export function planRouting(
   f: Family,
@@ -275,7 +278,8 @@ function observe(
   const bridges = interfaces.links
     .filter(({ name, kind }) => kind === 'bridge' && ofContainers.includes(name))
     .map(({ name }) => name);
-  // The tunnel for forwarded ports has its own filter, and must leave no rule behind.
+  // The tunnel for forwarded ports is not treated as a LAN: it has its own filter, and no rule may name it
+  // after its removal.
   const notLans = bridges.concat(family.transit?.device ?? []);
   return { baseline: withRoles(withSourceNat(baseline, present), uplinks(config, family), notLans), docker };
 }

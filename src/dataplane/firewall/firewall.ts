@@ -32,8 +32,9 @@ export interface Firewall {
    */
   apply(config: FirewallConfig): Promise<Outcome>;
   /**
-   * Counts the packets sent to each counted subnet, at most one a second, without probes and the fast path; null where
-   * nothing is counted. The counts may restart from zero at any time.
+   * The packet counts of the subnets in `FirewallConfig.counted`; null if nothing is counted. At most one
+   * packet a second is counted, and neither probes nor fast-path packets. The counts may restart from zero at
+   * any time.
    */
   carried(): ReadonlyMap<Cidr, bigint> | null;
   /** The bytes that this host has relayed since its relay rules were written; null if it has none. */
@@ -42,7 +43,10 @@ export interface Firewall {
   readForeignRules(family: Family): Promise<Ruleset>;
   /** The rules of other programs as of the last search for foreign drops; null before the first. Starts no tool. */
   checkedRules(family: Family): Ruleset | null;
-  /** Looks for foreign drops now. False while a finding awaits its confirmation. */
+  /**
+   * Looks for foreign rules that drop container traffic now. Resolves to false while a finding still needs a
+   * second check to confirm it.
+   */
   recheck(): Promise<boolean>;
   /** Calls the listener when another program has changed rules since the last `apply`. Returns a function that unsubscribes. */
   onChange(listener: () => void): () => void;

@@ -103,7 +103,7 @@ interface HostFirewallOptions {
   readonly broadcastArp?: typeof broadcastArp;
 }
 
-/** What the wanted rules are computed from, apart from other rules. */
+/** The inputs from which the wanted rules are computed, besides the rules of other programs. */
 interface Input {
   readonly config: FirewallConfig;
   readonly links: readonly Pick<Link, 'name' | 'master'>[];
@@ -283,8 +283,8 @@ export class HostFirewall implements Firewall {
     const watch = this.#watch;
     if (watch === null) return () => undefined;
     return watch.onChange(() => {
-      // Reports every change until a pass has found nothing to repair: the change may have come after the
-      // last read.
+      // Report every change until a pass has found nothing to repair, because the change may have come after
+      // the last read.
       if (watch.takeSettingChange() || watch.hostState() !== this.#settled?.state) listener();
     });
   }
@@ -297,14 +297,18 @@ export class HostFirewall implements Firewall {
     return this.#foreignCheck.checkedRules(family);
   }
 
-  /** Looks for foreign drops even while the rules keep changing, until the result is closed. */
+  /**
+   * Starts a background check for foreign drops, which runs even while the rules keep changing. Close the
+   * result to stop it.
+   */
   keepChecked(onError: (error: unknown) => void): { close(): Promise<void> } {
     this.#foreignChecker = new Worker({ run: () => this.#enqueue(() => this.#checkForeignRules()), onError });
     return this.#foreignChecker;
   }
 
   async recheck(): Promise<boolean> {
-    // An early second check would confirm what is only the middle of a reload.
+    // Do not run the confirming check early: it could see the same half-finished reload, and confirm a false
+    // alarm.
     if (!this.#foreignCheck.hasUnconfirmed) await this.#foreignChecker?.finish();
     return !this.#foreignCheck.hasUnconfirmed;
   }
@@ -525,7 +529,10 @@ export class HostFirewall implements Firewall {
   }
 }
 
-/** The named networks that stay closed, with the causes. A failed update closes no established network. */
+/**
+ * The named networks that must stay blocked, with the causes. A failed update blocks no network that worked
+ * before (`established`).
+ */
 function findClosedNetworks(
   bridges: readonly string[],
   established: readonly string[],

@@ -1,7 +1,8 @@
 /**
- * Decides which of the MACs that peers announce for their bonds the firewall accepts. An announced MAC counts only for the
- * subnets of the peer that announced it, so it takes nothing from another host. It would let the MAC's real owner send in
- * that peer's name, so those that ARP gives for another peer or for a default gateway are left out.
+ * Decides which of the MACs that peers announce for their bonds the firewall accepts. An announced MAC is
+ * accepted only for the announcing peer's subnets, so it cannot lock out another host. But the MAC's real
+ * owner could then send in that peer's name, so a MAC that ARP gives for another peer or for a default
+ * gateway is left out.
  */
 import type { Lease } from '../../cluster/state/leases/lease.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';

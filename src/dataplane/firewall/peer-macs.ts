@@ -24,8 +24,8 @@ const RESOLVED_AT_ONCE = 64;
 /** If a direct path replies again this soon after the firewall began to accept any MAC, the MAC counts as the cause. */
 const RECOVERY_MS = 10_000;
 /**
- * How long after a peer has announced new MACs those explain an outage. Probes take time to fail, so the outage may
- * have begun before.
+ * For this long after a peer has announced new MACs, an outage is attributed to that change and not to
+ * varying MACs. Probes take time to fail, so the outage may have begun before the announcement.
  */
 const NOTICE_MS = 10_000;
 /**
@@ -67,7 +67,10 @@ export class PeerMacs {
    * which a second outage that ends quickly is blamed on the MAC.
    */
   readonly #excused = new Map<Ip, number>();
-  /** The peers that have announced new MACs, each with the deadline before which those explain an outage. */
+  /**
+   * The peers that have announced new MACs, each with the time until which an outage is attributed to that
+   * change.
+   */
   readonly #explained = new Map<Ip, number>();
   /** True while `learn` is running or scheduled. Events schedule no further call meanwhile. */
   #isLearning = false;
@@ -128,8 +131,8 @@ export class PeerMacs {
   }
 
   /**
-   * Sets the MACs that peers announce for their bonds, from the next `learn` on. New MACs explain a peer's outages, so
-   * those outages no longer get it accepted from any MAC.
+   * Sets the MACs that peers announce for their bonds, from the next `learn` on. If a peer's MACs have
+   * changed, its earlier outages are attributed to that, and it is no longer accepted from any MAC.
    */
   setBondMacs(announced: AnnouncedMacs): void {
     for (const ip of this.bonds.setAnnounced(announced)) {

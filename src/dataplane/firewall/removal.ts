@@ -50,7 +50,7 @@ interface RemovalParts {
   readonly interfaces: () => Promise<HostInterfaces>;
 }
 
-/** What keeps restricting the forwarding that stays on, in iptables and in nftables. */
+/** The rules in iptables and nftables that remain to restrict forwarding, if forwarding stays on. */
 interface Remaining {
   readonly restriction: Restriction;
   readonly routingTables: readonly Table[];
@@ -127,7 +127,8 @@ export class Removal {
     const { sysctls, filters } = await records.readFound();
     const { [f]: found, ...otherFilters } = filters;
     const interfaces = await this.#parts.interfaces();
-    // From now on only the table and its drop-in record the closed subnets, so that the user can delete them for good.
+    // Drop `closed` from observed.json. Only the nftables table and its systemd drop-in then list the blocked
+    // subnets, so the user can unblock them for good by deleting those two.
     const { closed: recorded, ...before } = (await records.readObserved())[f];
     const closed =
       f === 6 ? (recorded ?? (await subnetFilter.readClosed(FORWARDING[f] in sysctls))) : undefined;
@@ -177,7 +178,8 @@ async function removeRules(
       : ingressFilterTables(drivers.family, bridgesLeftOpen(present));
   return combine(
     await setOrThrow(drivers.relay, []),
-    // As in a pass, the routing filter is in its new place before it leaves the old one.
+    // If the routing filter moves between iptables and nftables, write it to the new place before removing it
+    // from the old one.
     routingTables.length > 0 ? await setOrThrow(drivers.routing, routingTables) : 'unchanged',
     await drivers.iptables.remove(present.tables, found, restriction),
     routingTables.length > 0 ? 'unchanged' : await setOrThrow(drivers.routing, []),

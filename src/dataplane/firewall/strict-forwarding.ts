@@ -73,8 +73,8 @@ export function allRejectedPorts(hook: StrictHook | null): readonly PortRange[] 
 }
 
 /**
- * The facts for the advice that permits forwarded ports. The first transit address is unused, because no host
- * has the slot 0.
+ * The facts for the advice on making firewalld permit forwarded ports. It needs an unused address, and no
+ * host ever gets the first address of the transit range.
  */
 export function portPermit(ranges: readonly PortRange[]): Permit {
   return { unused: cidrBase(TRANSIT_RANGE), ports: [...new Set(ranges.map(rangeText))], isForHost: false };

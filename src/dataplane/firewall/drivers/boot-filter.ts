@@ -118,7 +118,10 @@ export class BootFilter extends DropInFile {
   }
 }
 
-/** Loads the subnet filter. Its name sorts before that of `BootFilter`, whose table would keep it from loading. */
+/**
+ * The drop-in that loads the subnet filter. Its name sorts before that of `BootFilter`: both create the same
+ * table, and a drop-in loads nothing if its table already exists.
+ */
 export class SubnetBootFilter extends DropInFile {
   /** `root` replaces the file system's root in tests. */
   constructor(root = '/') {
@@ -138,14 +141,14 @@ export class SubnetBootFilter extends DropInFile {
     });
   }
 
-  /** The subnets that the installed drop-in closes. */
+  /** The subnets that the installed drop-in blocks for external hosts. */
   async readClosed(): Promise<ClosedSubnets | undefined> {
     const statements = (await this.readRuleset()).split(/[;\n]/);
     return closedSubnetsIn(statements.map((statement) => statement.trim()));
   }
 }
 
-/** Loads the tables that close restricted networks. */
+/** The drop-in that loads the rules of restricted networks. */
 class RestrictionsBootFilter extends DropInFile {
   readonly #table: TableName;
 
@@ -166,7 +169,10 @@ class RestrictionsBootFilter extends DropInFile {
   }
 }
 
-/** Loads the tables that confine projects, which grow with this host's networks. */
+/**
+ * The drop-in that loads the egress limits of Compose projects. Its size is checked, because it grows with
+ * their networks.
+ */
 class ProjectsBootFilter extends RestrictionsBootFilter {
   protected override async install(dropIn: RulesetDropIn): Promise<void> {
     if (rulesetDropInText(this.runtime.bootUnit, dropIn).length > ARGUMENT_BYTES_MAX)
@@ -199,7 +205,10 @@ export class NetworksBootFilter extends DropInFile {
     return await super.remove();
   }
 
-  /** Writes the drop-in. Idempotent. Without `vxlan`, the drop-in keeps the tunnel that it names. */
+  /**
+   * Writes the drop-in. Idempotent. Without `vxlan`, the VXLAN port and VNI of the installed drop-in are
+   * reused.
+   */
   async write(vxlan?: VxlanId | null): Promise<void> {
     const tunnel = vxlan === undefined ? findVxlanId(await this.readRuleset()) : vxlan;
     await this.install({

@@ -31,7 +31,10 @@ export class Failures {
   }
 }
 
-/** What a tool or the kernel has refused. Rethrows any other error: a bug, or a failure of the disk. */
+/**
+ * The user-facing error of a tool or the kernel that has rejected a change. Rethrows any other error: a bug,
+ * or a disk failure.
+ */
 export function refusalOf(error: unknown): UserError {
   if (error instanceof TsflannelError) return error.refusal;
   throw error;

@@ -1,4 +1,7 @@
-/** The drivers of one address family's tables and chains. Also reads the rules that ours depend on. */
+/**
+ * The drivers of one address family's tables and chains. Also reads the foreign rules that tsflannel's rules
+ * depend on.
+ */
 
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, LIST_TABLES, output } from '../../../linux/firewall/exec.ts';
@@ -70,7 +73,9 @@ export class FamilyDrivers {
     for (const check of await Promise.allSettled(checks)) if (check.status === 'rejected') throw check.reason;
   }
 
-  /** Whether the kernel has a main table that checks who sends. */
+  /**
+   * Whether the kernel has tsflannel's complete main table, which checks the senders of container traffic.
+   */
   async hasMainTable(): Promise<boolean> {
     return isWorking(await this.main.claim.inspect());
   }
@@ -96,8 +101,8 @@ export class FamilyDrivers {
   }
 
   /**
-   * Reads the chains of nftables. If a tool fails, it records that, and returns the last listing; null before the
-   * first.
+   * Reads the chains of nftables. If a tool fails, adds the error to `failures` and returns the previous
+   * listing, or null if there is none.
    */
   async readNativeChains(failures: Failures): Promise<readonly NftChain[] | null> {
     try {

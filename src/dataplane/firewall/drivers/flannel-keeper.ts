@@ -1,7 +1,7 @@
 /**
- * Keeps flannel's chains of one address family, with `--flannel-rules`. They are the agent's only rules in
- * iptables' table `nat`, for whose legacy variant there is neither an event nor a fingerprint. So that
- * variant is read again when its size changes.
+ * Maintains flannel's chains of one address family, with `--flannel-rules`. They are the agent's only rules
+ * in iptables' table `nat`. With iptables-legacy, RuleChanges does not notice changes to that table, so the
+ * table is read again whenever its size changes.
  */
 
 import { isDeepStrictEqual } from 'node:util';

@@ -27,7 +27,10 @@ export class ForeignCheck {
   readonly #sysctls: Pick<Sysctls, 'read'>;
   readonly #lookup: RouteLookup;
   #ruleProblems: readonly Problem[] = [];
-  /** What the last check has found, whether it is reported or not. */
+  /**
+   * The problems that the last check found, including those that are not reported until a second check
+   * confirms them.
+   */
   #lastFound: readonly Problem[] = [];
   #settingProblems: readonly Problem[] = [];
   /** The address families in which this host has both pods and kube-proxy's rules. */
@@ -46,7 +49,10 @@ export class ForeignCheck {
     return [...this.#ruleProblems, ...this.#settingProblems];
   }
 
-  /** The rules as last read, unless that was the first reading during a change, such as a reload. Null before that. */
+  /**
+   * The rules as of the last check; null before the first. The first check during a change, such as a reload,
+   * is not used, because its rules may be incomplete.
+   */
   checkedRules(family: Family): Ruleset | null {
     return this.#checked.get(family) ?? null;
   }

@@ -1,8 +1,8 @@
 /**
- * Reads the rules of other programs again and again. The whole ruleset takes four tools, and includes our own
- * tables, which grow with the cluster. So iptables' tables and the other foreign tables are read apart, each
- * with the fewest tools that show all of it. On most hosts that is the one iptables-save which the last pass
- * over the firewall has run, and `cachingExec` still has its output.
+ * Reads the firewall rules of other programs cheaply enough to do so often. Listing the whole ruleset takes
+ * four tools, and includes tsflannel's tables, which grow with the cluster. So iptables' tables and the other
+ * foreign tables are read separately, each with as few tools as possible. Most hosts need only one
+ * iptables-save, whose output `cachingExec` still has from the last firewall update.
  */
 import type { Family } from '../../../lib/net/ip.ts';
 import type { Exec } from '../../../linux/firewall/exec.ts';
@@ -35,7 +35,10 @@ export class ForeignTables {
     this.#watch = watch;
   }
 
-  /** Like `readRuleset`, but tsflannel's nftables tables, and nft's listing of what iptables shows, may be missing. */
+  /**
+   * Like `readRuleset`, but the result may lack tsflannel's nftables tables, and nft's duplicate view of
+   * iptables' tables.
+   */
   async read(family: Family): Promise<Ruleset> {
     const watch = this.#watch;
     if (watch === null) return await readRuleset(this.#exec, family);

@@ -20,8 +20,8 @@ export class FrameTables {
   }
 
   /**
-   * Writes the tables as `TableClaim.set` does, with the match by bridge or else by address. A kernel that
-   * takes only the match by address is not offered the other again.
+   * Writes the tables as `TableClaim.set` does, matching by bridge or, failing that, by address. Once the
+   * kernel has accepted only the match by address, the match by bridge is not tried again.
    */
   async set(
     tablesOf: (match: FrameMatch) => readonly Table[],

@@ -168,7 +168,8 @@ export class Iptables {
       const after = await this.read();
       this.#learnSpellings(wanted, written, after);
 
-      // The write has undone our policy of DROP, so a later one is another program's.
+      // This write has reset tsflannel's own FORWARD policy of DROP. Record that, because any later DROP is
+      // another program's.
       if (found.forwardPolicyAccept && !errors.has('filter'))
         await memory.store({ ...found, forwardPolicyAccept: false });
       if (wanted.raw === null && changes.has('raw') && after.ownsRaw) await this.#deleteRaw(after.tool);
@@ -243,7 +244,8 @@ export class Iptables {
   }
 
   #learnSpellings(wanted: IptablesWanted, { script, errors }: Written, after: VariantTables): void {
-    // A chain that was only edited may contain another program's change, which must not pass for a spelling.
+    // Learn how iptables prints rules only from chains that were rewritten whole. In a chain that was only
+    // edited, a difference could be another program's change.
     const learn = (name: TableName, chain: string, rules: readonly string[] | null = null): void => {
       if (!errors.has(name) && script.includes(`\n:${chain} `)) this.#learn(chain, rules, after[name]);
     };
@@ -289,7 +291,8 @@ export class Iptables {
     found: FilterFound,
     restriction: Restriction,
   ): Promise<Outcome> {
-    // A deletion behind a native rule can be retried only in the input for a single table.
+    // One script per table: if a native nftables rule makes a deletion fail, `runRestore` can retry it only
+    // in such a script.
     const scripts = [
       transaction('filter', restoreFound(filter, found, restriction)),
       transaction('raw', repairRaw(raw, null)),

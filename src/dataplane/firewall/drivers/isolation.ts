@@ -51,8 +51,8 @@ export class Isolation {
     system: Pick<System, 'sysctls' | 'broadcastArp'>,
     bootFilter: NetworksBootFilter | null,
   ) {
-    // Tables are repaired in the order of their claims. After a flush, the isolation table would open a
-    // restricted network if it returned before the restrictions.
+    // Tables are repaired in the order of the `claim` calls, so the restrictions come first. After a flush,
+    // the isolation table would open a restricted network if it returned before the restrictions.
     this.#restrictions = new RestrictionDriver(tables, system);
     this.#table = new ProtectingTable(tables, 'ip', ISOLATION_TABLE);
     this.#ports = tables.claim(ISOLATION_TABLE, ['bridge']);
@@ -143,9 +143,9 @@ export class Isolation {
   }
 
   /**
-   * Turns on proxy ARP on these bridges only: a container has the whole range on its link, and the host
-   * answers for the slices of other hosts. These settings disappear with the bridge, so found.json does not
-   * record them.
+   * Turns on proxy ARP on these bridges only: a container treats its network's whole range as on-link, so the
+   * host must answer for the addresses on other hosts. These settings disappear with the bridge, so
+   * found.json does not record them.
    */
   async setProxyArp(networks: readonly FirewallNetwork[], interfaces: HostInterfaces): Promise<void> {
     const wanted = new Map(networks.map((network) => [network.bridge, network]));

@@ -29,7 +29,10 @@ const FEW_HOSTS_MAX = 256;
 
 type Needs = Parameters<typeof settingChanges>[1] & { readonly forwarded: readonly Family[] };
 
-/** Changes of which each depends on those before it, and what a failure means. */
+/**
+ * A sequence of sysctl changes in which each depends on the earlier ones. `effect` is the message if one
+ * fails.
+ */
 interface Step {
   readonly effect: string;
   readonly changes: Awaited<ReturnType<typeof settingChanges>>;
@@ -92,8 +95,8 @@ export class KernelSettings {
   }
 
   /**
-   * Restores what only an earlier version needed, and the limits of former named networks unless the hosts
-   * need them.
+   * Restores the sysctls that only an earlier version needed. Also restores the neighbour limits once no
+   * named network is left, unless the cluster's size requires them.
    */
   async restoreUnneeded(config: FirewallConfig): Promise<void> {
     const needsLimits = localNetworks(config).length > 0 || hasManyHosts(config);

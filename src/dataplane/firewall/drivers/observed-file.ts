@@ -1,7 +1,7 @@
 /**
  * observed.json keeps what the agent has seen on this host and cannot read from the kernel again. It
- * describes the running kernel, and is ignored after a reboot. It is apart from found.json, in which earlier
- * versions accept no further keys.
+ * describes the running kernel, and is ignored after a reboot. It is separate from found.json, because
+ * earlier versions reject that file if it has unknown keys.
  */
 
 import { MEMBERS_MAX } from '../../../config/limits.ts';
@@ -33,7 +33,7 @@ export interface Observed {
   readonly baseline: Baseline | null;
   /** Where Docker has had rules; null until it has responded. */
   readonly docker: SeenRules | null;
-  /** The subnets that stay closed after `down`. Only in IPv6, and left out by versions up to 1.2. */
+  /** The IPv6 subnets that stay blocked for external hosts after `down`. Left out by versions up to 1.2. */
   readonly closed?: ClosedSubnets;
 }
 

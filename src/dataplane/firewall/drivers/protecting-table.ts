@@ -50,8 +50,8 @@ export class ProtectingTable {
 }
 
 /**
- * Whether the kernel has a complete table, and not only the closing rules, which have no NAT. A table that
- * nft cannot list counts as complete.
+ * Whether the kernel has the complete table, and not just the fallback rules that block all traffic. Only the
+ * complete table has NAT. A table that nft cannot list counts as complete.
  */
 export function isWorking(content: TableContent): boolean {
   return content.state === 'unknown' || content.hasNat;

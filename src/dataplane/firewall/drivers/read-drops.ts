@@ -1,4 +1,7 @@
-/** Reads the records of dropped packets and refused connections; see drop-record.ts and refusal-record.ts. */
+/**
+ * Reads the nftables sets that record dropped packets and refused connections; see drop-record.ts and
+ * refusal-record.ts.
+ */
 
 import { type Ip, ipFromBytes } from '../../../lib/net/ip.ts';
 import { IP_PROTOCOL } from '../../../linux/netlink/conntrack/conntrack.ts';
@@ -48,7 +51,10 @@ export function readUnserved(system: SetReader): readonly Drop[] {
   return readRecord(system, { family: 'ip', table: 'tsflannel-services', set: UNSERVED_SET });
 }
 
-/** The packets that were dropped because their service has replicas only on lost hosts. Throws a NetlinkError. */
+/**
+ * The packets that were dropped because their service has replicas only on unreachable hosts. Throws a
+ * NetlinkError.
+ */
 export function readHeld(system: SetReader): readonly Drop[] {
   return readRecord(system, { family: 'ip', table: 'tsflannel-services', set: HELD_SET });
 }

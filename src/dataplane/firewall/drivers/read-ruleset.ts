@@ -1,4 +1,4 @@
-/** Reads all firewall rules of this host, whichever program wrote them, as input for the evaluator. */
+/** Reads all firewall rules of this host, whichever program wrote them, as input for evaluator.ts. */
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, output } from '../../../linux/firewall/exec.ts';
 import { saveIptables } from '../../../linux/firewall/iptables/iptables-save.ts';
@@ -17,7 +17,8 @@ export async function readRuleset(run: Exec, family: Family): Promise<Ruleset> {
 
   const rules = parseRuleset(nftables, [usual.text, ...variants], usual.nativeTables);
 
-  // Where Docker or the kubelet has chosen the other variant, so does the agent, and that one lacks nothing.
+  // Report missing iptables features only if the default variant is in use. If Docker or the kubelet uses the
+  // other variant, the agent does too.
   const used = usedVariant(rules.iptables, (tables) => tables.get('filter') ?? NO_CHAINS);
   return usual.lacks !== null && used === rules.iptables[0] ? { ...rules, lacks: usual.lacks } : rules;
 }

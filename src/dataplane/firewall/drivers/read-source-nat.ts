@@ -23,8 +23,8 @@ import { saveVariants } from './read-ruleset.ts';
 const RUNTIME_TABLES: readonly string[] = [DOCKER_TABLE, KUBE_PROXY_TABLE];
 
 /**
- * Reads the source NAT of other programs. Without an index, all tables are listed. If nft fails, the native
- * rules of `last` stay.
+ * Reads the source NAT of other programs. Without `index`, the list of the kernel's tables, the whole ruleset
+ * is listed. If nft fails, the nftables rules of the previous result, `last`, are reused.
  */
 export async function readSourceNat(
   run: Exec,

@@ -1,7 +1,8 @@
 /**
- * Makes the rules that see only a connection's first packet apply to connections from a time without those
- * rules. Tables return one by one after a flush, and the first turns conntrack on. So after a table was
- * written whole, the entries that it names are deleted, and the next packet of each is a first packet again.
+ * Applies the rules that see only a connection's first packet to connections that began while those rules
+ * were missing. After a flush, tables are restored one by one, and the first turns conntrack on. So once a
+ * table is rewritten, the conntrack entries that match its `rechecks` are deleted, and each connection's next
+ * packet is checked as a first packet.
  */
 
 import { Worker } from '../../../lib/async/worker.ts';

@@ -27,7 +27,10 @@ export class Records {
     await writeFound(this.#foundFile, await this.#bootId(), found);
   }
 
-  /** After a removal: forgets the peers, and deletes found.json if it has nothing left to restore. */
+  /**
+   * After the firewall's removal: clears the peers in observed.json, and deletes found.json if it has nothing
+   * left to restore.
+   */
   async removeUnneeded(): Promise<void> {
     await this.storeObserved({ varyingPeers: [] });
     const { sysctls, filters } = await this.readFound();

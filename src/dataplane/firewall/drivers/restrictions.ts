@@ -1,4 +1,7 @@
-/** Applies the tables of restriction-tables.ts, and leads traffic between neighbours through their host. */
+/**
+ * Applies the tables of restriction-tables.ts, and makes the containers of a bridge with an enforced policy
+ * send to each other through the host.
+ */
 
 import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../../api/problems/catalogue.ts';
@@ -34,7 +37,7 @@ const LAN_OPEN = 'Until the rules load, the LAN is open to all containers that n
 
 export interface Restricted {
   readonly outcome: Outcome;
-  /** The tables that the kernel has taken; null if it has refused those for packets. */
+  /** The tables that the kernel has accepted; null if it has refused the `ip` and `ip6` tables. */
   readonly tables: readonly Table[] | null;
   /** The bridges of the networks whose restrictions are not in place, and why. */
   readonly unprotected: readonly string[];
@@ -106,7 +109,10 @@ export class RestrictionDriver {
     return { outcome, tables, unprotected, failure };
   }
 
-  /** Counts an earlier agent's tables as in place, assuming that they have the networks' options of the first pass. */
+  /**
+   * Treats an earlier agent's tables as up to date. They are assumed to match the networks' options at the
+   * first `apply`.
+   */
   #adoptInherited(networks: readonly FirewallNetwork[]): void {
     const inherited = networks.filter(({ bridge }) => this.#inherited.includes(bridge));
     this.#inKernel = [...this.#inKernel, ...inherited];

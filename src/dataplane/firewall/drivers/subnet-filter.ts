@@ -1,6 +1,7 @@
 /**
- * Finds the IPv6 subnets that need the subnet filter, and keeps the drop-in that loads it at boot. A subnet that an agent
- * has closed stays closed after a boot without an agent, although it is then Docker that turns forwarding on.
+ * Finds the IPv6 subnets that need the subnet filter, which closes them to external hosts, and maintains the
+ * systemd drop-in that loads the filter at boot. A subnet that an agent has closed stays closed after a boot
+ * without an agent, although it is then Docker that turns forwarding on.
  */
 
 import { cidrContains } from '../../../lib/net/cidr.ts';
@@ -31,7 +32,10 @@ export class SubnetFilter {
     this.#bootFilter = bootFilter;
   }
 
-  /** Reads the subnets that a removal keeps closed if no agent has recorded them. The drop-in outlasts a flush of the rules. */
+  /**
+   * Reads the closed subnets from the kernel's table, or else from the drop-in, which survives a flush of the
+   * rules. Used by a removal if no agent has recorded them.
+   */
   async readClosed(isOurForwarding: boolean): Promise<ClosedSubnets | undefined> {
     return (await this.#readTable(isOurForwarding)) ?? (await this.#bootFilter?.readClosed());
   }
@@ -45,7 +49,10 @@ export class SubnetFilter {
     return isOurForwarding || table.hasChain(SUBNET_FILTER_CHAIN) ? closedSubnetsIn(table.rules) : undefined;
   }
 
-  /** The subnets that an agent with this configuration keeps closed. `recorded` are those of its earlier passes. */
+  /**
+   * The subnets that an agent with this configuration keeps closed. `recorded` are those that were closed
+   * before.
+   */
   async wanted(
     config: FirewallConfig,
     recorded: ClosedSubnets | undefined,
@@ -75,7 +82,10 @@ export class SubnetFilter {
     });
   }
 
-  /** Updates the drop-in, for a host that loses its agent without `down`. `down` repeats a write that has failed. */
+  /**
+   * Updates the drop-in, in case the host loses its agent without `down`. A failed write is ignored, because
+   * `down` writes again.
+   */
   async keepBootFilter(
     { engine }: FirewallConfig,
     closed: ClosedSubnets | undefined,

@@ -209,7 +209,8 @@ function withAccepted(
       for (const part of narrowed(clients, conditions)) {
         if (found.size > CLIENT_GROUPS_MAX) return [...found.values()];
 
-        // Excluded sources are taken out of the group later, so they must not disqualify its sample.
+        // A group's sample may be a source that the rule excludes. `namesSample` ignores that, because such
+        // sources are removed from the group later.
         const packet = sampleOf(part, toContainer);
         if (packet === null || !namesSample(rule, packet)) continue;
         if (isContainerBridge(config, part.in ?? OTHER_INTERFACE)) continue;

@@ -39,8 +39,9 @@ export function iptablesBase(table: string, chains: ChainTable, name: string, to
 }
 
 /**
- * The base chains of a hook, without those of tsflannel's own tables, which the agent keeps correct. The
- * routing filter counts, as its chains in iptables do, because it drops other traffic than the cluster's.
+ * The base chains of a hook, without those of tsflannel's own tables, which the agent keeps correct.
+ * tsflannel's routing filter is included, because it is meant to drop some traffic, such as that between
+ * LANs.
  */
 export function nftBases(chains: readonly NftChain[], hook: string, version: Family): readonly BaseChain[] {
   const families = ['inet', version === 6 ? 'ip6' : 'ip'];

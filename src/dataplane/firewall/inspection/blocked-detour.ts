@@ -1,4 +1,7 @@
-/** Finds a drop in DOCKER-USER that names no pod, but which the agent cannot lead pods past; see pod-detour.ts. Pure. */
+/**
+ * Finds a general drop in DOCKER-USER that hits pods because the agent cannot install its bypass for them
+ * (the detour of pod-detour.ts). Pure.
+ */
 import type { BlockedDetour } from '../../../api/problems/pod-firewall.ts';
 import { IPTABLES, NO_CHAINS } from '../../../linux/firewall/iptables/iptables-text.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf, peerSources } from '../rules/config.ts';

@@ -110,7 +110,10 @@ const rulesFor = cached((rules: readonly ClientRule[]) => {
     [...general, ...new Set(overlapping(range))].sort((a, b) => a - b).flatMap((at) => rules[at] ?? []);
 });
 
-/** The jumps of a chain without their sources. A list may have the same one for each source. */
+/**
+ * The distinct jumps of a chain, ignoring their sources. A list of addresses may repeat one jump for each
+ * address.
+ */
 const distinctJumps = cached((rules: readonly ClientRule[]): readonly ForeignRule[] => {
   const jumps = rules.map(({ rest }) => rest).filter(({ action }) => 'chain' in action);
   return [...new Map(jumps.map((rule) => [JSON.stringify([rule.conditions, rule.action]), rule])).values()];

@@ -48,7 +48,7 @@ export interface CniLinks {
   readonly uncertain: readonly string[];
 }
 
-/** An interface that has packets routed from it, and what it leads to. */
+/** An interface from which the host routes packets, with its bridge ports and subnets. */
 export interface RoutedLink extends HostLink {
   readonly ports: readonly HostLink[];
   /** The subnets of its addresses, without single addresses. */
@@ -107,7 +107,8 @@ export function findCniLinks(facts: LinkFacts): CniLinks {
   return {
     certain: {
       names: [...usual.names, ...namesOf([...certain].filter((link) => !hasUsualName(link)))],
-      // No prefix is safe beside an exception that nft cannot write.
+      // Match no prefixes if an exception has a name that nft cannot express, because a prefix would then
+      // match that interface too.
       prefixes: exceptions.every(isMatchable) ? usual.prefixes : [],
       exceptions: [...usual.exceptions, ...exceptions.filter(isMatchable)],
     },

@@ -25,7 +25,10 @@ export function podBridges(
   return candidates.filter(({ bridge }) => !lans.has(bridge) && !docker.has(bridge));
 }
 
-/** The bridge that the first pod will create, if any. The accepts must follow foreign drops before that pod starts. */
+/**
+ * The bridge that the first pod will create, if any. It is planned for now, so that the pods' accept rules
+ * are already placed after foreign drops when that pod starts.
+ */
 export function awaitedPodBridges(
   { masqueradesPods }: FirewallConfig,
   { subnet }: FirewallFamily,

@@ -15,9 +15,9 @@ import { jumpsToDocker } from '../rules/iptables/iptables-filter.ts';
 export const RULE_PLACES = ['filter', 'nat', 'nftables'] as const;
 type RulePlace = (typeof RULE_PLACES)[number];
 
-/** Where one run of Docker was seen to have rules. */
+/** Where Docker was seen to have rules since it last started. */
 export interface SeenRules {
-  /** Identifies the run: the id of the default network, which Docker creates at each start. */
+  /** Identifies that start of Docker: the id of the default network, which Docker recreates each time. */
   readonly run: string;
   readonly places: readonly RulePlace[];
 }

@@ -228,7 +228,8 @@ function step(walk: Walk, chain: string, certain: boolean, depth: number): boole
       }
     }
     if (walk.end === 'drop') walk.path = [rule, ...walk.path];
-    // A chain that only logs and drops may serve many rules, so the place is in its caller.
+    // Suggest a place for an overriding accept. A chain that only logs and drops may be shared by many rules,
+    // so its caller is used instead.
     if (walk.end === 'drop' && (decidingRules > 1 || depth === 0))
       walk.place ??= walk.base.placeOf(chain, text);
     // Only after a jump does a packet that matched come back to this chain.

@@ -46,7 +46,7 @@ export function findSourceNat(ruleset: Ruleset, family: Family): HostSourceNat {
     found: [],
     visits: 0,
   });
-  // The usual iptables-save repeats one of the two variants.
+  // Drop duplicates: plain iptables-save prints the same tables as either its legacy or its nft variant.
   const all = ruleset.iptables.map((variant) => variant.get('nat') ?? NO_CHAINS);
   const tables = [...new Map(all.map((nat) => [JSON.stringify([...nat]), nat])).values()];
   const searches = [
@@ -96,7 +96,8 @@ function follow(search: Search, chain: string, incoming: Incoming, depth: number
       accepted = [conditions];
     }
 
-    // A runtime exempts only its own containers, often with a rule for each.
+    // Ignore a container runtime's exemptions: they cover only its own containers, and there may be one for
+    // each.
     if (runtime !== null) continue;
     accepts = joined(accepts, accepted);
     exemptions = joined(

@@ -152,7 +152,10 @@ export function missingFirewalldPolicy(
   return [problem('forwarding-blocked', { rule, subnets: [subnet], ranges: [network], firewalld })];
 }
 
-/** The drops of requests and replies between a container of this part and those of a few peers, and those of a total block. */
+/**
+ * The drops of requests and replies between a container of this part and containers of a few peers, plus any
+ * drops that together block all connections (total-block.ts).
+ */
 function dropsOf(
   rules: Ruleset,
   part: LocalPart,
@@ -211,7 +214,10 @@ function firewalldSteps(
   return dockerZoneSteps(chains, missingBridges);
 }
 
-/** The warning about senders that came after the policy by address, such as a new host on the LAN. */
+/**
+ * The warning that tsflannel's firewalld policy, which lists addresses, lacks newer senders such as a new
+ * host on the LAN.
+ */
 function outdatedPolicy(rules: Ruleset, config: FirewallConfig, family: FirewallFamily): readonly Problem[] {
   // A bridge that is still on a draining subnet is unknown, but the policy treats all bridges alike.
   const bridge = family.bridge ?? (family.draining === undefined ? undefined : NETWORK_DEVICE);

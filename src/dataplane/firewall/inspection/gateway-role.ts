@@ -23,8 +23,8 @@ export interface GatewayPlan {
   /** What the gateway filter is built from; null if the host gets none. */
   readonly filter: GatewayNeeds | null;
   /**
-   * Whether the chains of nftables have to be read. They can only narrow what iptables admits, so most hosts
-   * need not.
+   * Whether the chains of nftables have to be read. They can only narrow what iptables admits, so hosts where
+   * iptables admits no client skip them.
    */
   readonly needsNativeChains: boolean;
 }

@@ -53,7 +53,8 @@ export function natMatches(
     if (search.steps > STEPS_MAX || !required.every(isReproducible)) return [];
 
     let matches = narrow(search, [{}], required);
-    // Without its other conditions, an exemption only grows.
+    // Ignore an exemption's unreproducible conditions. That widens the exemption, so the matches can only
+    // shrink.
     for (const exemption of exemptions) matches = subtract(search, matches, exemption.filter(isReproducible));
     return matches.filter(isWritable);
   });

@@ -35,8 +35,9 @@ export interface ScopedDrop extends Drop {
 }
 
 /**
- * The drops that a ping meets. If there is one, TCP and UDP tell whether it concerns only pings, and whether
- * it stands before a wider drop. Where pings pass, only total-block.ts reports a drop.
+ * The drops that a sample ping meets. If there is any, TCP and UDP samples show whether it concerns only
+ * pings, and whether it hides a later drop of all protocols. If the ping passes, the result is empty:
+ * total-block.ts covers that case.
  */
 export function sampleDrops(rules: Ruleset, hooks: readonly Hook[], sample: Sample): readonly ScopedDrop[] {
   const dropsOf = (protocol: Packet['protocol'], port: number | null): readonly Drop[] =>
@@ -79,7 +80,7 @@ function admitsListedPorts(rule: ForeignRule): boolean {
   return admits && listsPorts && hasCondition(rule, 'protocol');
 }
 
-/** The rules that certainly drop more of a sample than its pings. */
+/** The rules that certainly drop a sample's traffic in general, and not only its pings. */
 export function blockingRules(rules: Ruleset, hooks: readonly Hook[], sample: Sample): readonly string[] {
   return sampleDrops(rules, hooks, sample)
     .filter(({ scope, isCertain }) => scope === 'all' && isCertain)
@@ -111,7 +112,10 @@ export function crossingDrops(
   );
 }
 
-/** The drops of several peers. If rules for single peers decide for all of them, it adds the drops behind those rules. */
+/**
+ * The drops of the examined peers. If each peer is dropped by a rule specific to it, the general drops that
+ * those rules hide are added.
+ */
 export function peerDrops(
   rules: Ruleset,
   examined: ReadonlyMap<Crossing, readonly ScopedDrop[]>,
@@ -134,7 +138,7 @@ function dropsBehindPeerRules(rules: Ruleset, crossing: Crossing): readonly Scop
   );
 }
 
-/** Whether a rule for this peer decides, so that its drops say nothing of other peers. */
+/** Whether a rule drops this peer specifically, so that its result says nothing about other peers. */
 export function isSingledOut(drops: readonly ScopedDrop[]): boolean {
   return drops.some(({ scope }) => scope === 'peer');
 }

@@ -43,7 +43,7 @@ export function podOutboundDrops(
   };
   const requestDrops = certainDrops(rules, request);
   const drops = requestDrops.length > 0 ? requestDrops : certainDrops(rules, replyTo(request));
-  // A rule that spares another sender's request singles out the pods, and so is probably intended.
+  // A rule that drops the pods' request, but not the same request from another sender, is probably intended.
   const generalDrops = certainDrops(rules, { ...request, src: server, in: 'other' });
   const isIntended = ({ rule, place }: Drop): boolean =>
     requestDrops.length > 0 && place.index !== null && !generalDrops.some((drop) => drop.rule === rule);

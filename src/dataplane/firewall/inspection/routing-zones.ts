@@ -1,7 +1,8 @@
 /**
- * Decides what other programs mean this host to route, after we have turned forwarding on. Their own request for
- * forwarding changes nothing then and cannot be seen, so we go by what has appeared since. An interface that existed while
- * forwarding was off was not routed for, and stays closed. A later bridge, tunnel or NAT rule may be a gateway's. Pure.
+ * Infers what other programs want this host to route, after tsflannel has turned forwarding on. If they turn
+ * it on too, that is a no-op and cannot be seen. So the host is compared with a baseline from when forwarding
+ * was off. The baseline's interfaces stay closed to routing. A later bridge, tunnel or NAT rule may belong to
+ * a gateway. Pure.
  */
 
 import { cidrOf } from '../../../lib/net/cidr.ts';
@@ -25,8 +26,8 @@ const LAN_KINDS = [null, 'bond', 'dsa', 'ipoib', 'ipvlan', 'macsec', 'macvlan', 
 /** Matches the names that Docker gives its bridges by default, and those of named networks. */
 const DOCKER_BRIDGE = /^(?:docker0|tsfl0|docker_gwbridge|br-[0-9a-f]{12}|tsfl-[0-9a-f]{10})$/;
 /**
- * The conditions of a plain NAT rule, which opens all that it matches, even after an exemption such as that of
- * IPsec.
+ * The conditions that a "plain" NAT rule may have. All traffic that such a rule matches is forwarded, even if
+ * an earlier rule, such as IPsec's, exempts it from NAT.
  */
 const PLAIN_FORMS = ['src', 'dst', '!dst', 'out'];
 const KEY_CHARS_MAX = 512;
@@ -63,7 +64,10 @@ export function assumedBaseline({ links }: HostInterfaces): Baseline {
   return { interfaces: before.map(({ name }) => name), rules: [] };
 }
 
-/** Completes a baseline once. Source NAT of which its `rules` say nothing counts as older than forwarding. */
+/**
+ * Fills in a baseline's `sourceNat` once all rules could be read. NAT rules that `rules` does not cover, such
+ * as those in nftables, are assumed to predate forwarding.
+ */
 export function withSourceNat(baseline: Baseline, present: KernelRules): Baseline {
   if (baseline.sourceNat !== undefined || !present.sourceNat.isComplete) return baseline;
 
@@ -76,7 +80,10 @@ export function withSourceNat(baseline: Baseline, present: KernelRules): Baselin
   return keys.size > BASELINE_ENTRIES_MAX ? baseline : { ...baseline, sourceNat: [...keys] };
 }
 
-/** Adds the interfaces to other hosts, which are closed whenever they appeared, and takes out the bridges of containers. */
+/**
+ * Adds the uplinks to a baseline, so that they stay closed no matter when they appeared, and removes the
+ * containers' bridges.
+ */
 export function withRoles(
   baseline: Baseline,
   uplinks: readonly string[],
@@ -124,7 +131,8 @@ function masqueradedBetween(
   rules: readonly SourceNat[],
   family: Family,
 ): readonly NatMatch[] {
-  // Guests pass anyway, so their rules would only admit forged sources from a LAN.
+  // Skip NAT rules for the subnets of guests (containers, VMs, VPNs). Their traffic passes anyway, so such a
+  // match would only admit forged sources from a LAN.
   const subnetsOn = (isLan: boolean): ReadonlySet<string> =>
     new Set(
       addresses

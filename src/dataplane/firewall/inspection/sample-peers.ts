@@ -1,4 +1,7 @@
-/** Chooses the few peers whose packets are followed through foreign rules, because each costs passes over all rules. Pure. */
+/**
+ * Chooses the few peers whose packets are followed through foreign rules, because each peer costs several
+ * walks over all rules. Pure.
+ */
 import { groupBy } from '../../../lib/collections/group-by.ts';
 import type { FirewallConfig, PeerSource } from '../rules/config.ts';
 import type { Ruleset } from './evaluator.ts';
@@ -20,8 +23,8 @@ export function sourcesInUse<Source extends PeerSource>(
 }
 
 /**
- * The first peer behind each interface, and a few whose subnet a rule names. While `isSingledOut` says that a
- * rule of its own decides for a peer, the next one stands for its interface too.
+ * The first peer behind each interface, and a few peers whose subnet a rule names. If a rule drops a peer
+ * specifically (`isSingledOut`), the next peer behind that interface is added as well.
  */
 export function samplePeers<Peer extends Pick<PeerSource, 'subnet' | 'iface'>>(
   peers: readonly Peer[],

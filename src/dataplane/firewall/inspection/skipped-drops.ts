@@ -1,4 +1,7 @@
-/** Lists the drops in and below DOCKER-USER that the installed detour leads pods past; see pod-detour.ts. Pure. */
+/**
+ * Lists the drops in and below DOCKER-USER that pods bypass through the installed detour chain
+ * (pod-detour.ts). Pure.
+ */
 import type { ChainTable } from '../../../linux/firewall/iptables/iptables-text.ts';
 import { DOCKER_USER, isDetour, type Pods, parseChain } from '../rules/iptables/pod-chain.ts';
 import { leadsToGeneralDrop, rulesBetweenPods, type UserRule } from '../rules/iptables/pod-filters.ts';

@@ -94,7 +94,8 @@ function blocksSpan(search: Search, remote: Span): boolean {
 
 function blocksAllPorts(search: Search, connection: Connection): boolean {
   const blocks = (port: number | null): boolean => blocksPort(search, connection, port);
-  // One port settles an open host, and the arbitrary port most closed ones.
+  // Two shortcuts before trying each range of ports: an open host passes any single port, and most closed
+  // hosts certainly drop an unspecified port (null).
   return blocks(PORT_MAX) && (blocks(null) || distinctPorts(search, connection).every(blocks));
 }
 

@@ -1,4 +1,7 @@
-/** Tells the client of an open TCP connection from its server by its SYN or their sockets, and what conntrack needs then. Pure. */
+/**
+ * Decides which end of an open TCP connection is the client, by a recorded SYN or by the sockets, and which
+ * conntrack entry the connection needs. Pure.
+ */
 import type { Ip } from '../../../lib/net/ip.ts';
 import { CONNECTION_MARKS } from '../../../linux/firewall/marks.ts';
 import {
@@ -54,8 +57,8 @@ function provenClient(packet: Tuple, sockets: SocketsByAddress): Side | null {
 }
 
 /**
- * The client's direction of the entry that the agent has to write; null if conntrack is to stay as it is. `entry` is the
- * connection's present entry, and null if the rules have dropped the packet.
+ * The conntrack entry that the agent has to write, as the tuple from client to server; null if conntrack
+ * needs no change. `entry` is the connection's present entry, or null if the rules have dropped the packet.
  */
 export function neededEntry(
   midStream: MidStreamPacket,

@@ -4,8 +4,8 @@
  * in this host's sockets, and writes a conntrack entry in the client's direction. A permitted connection then goes on
  * with its next retransmission, and the ordinary rules drop a forbidden one whose server was taken for the client.
  *
- * The records are polled. Logging the packets would be quicker, but a kernel without nflog would refuse the whole
- * table.
+ * The nftables sets that record the packets are polled. Logging the packets would be quicker, but a kernel
+ * without nflog would refuse the whole table.
  */
 import { setImmediate } from 'node:timers/promises';
 import { CpuBudget } from '../../../lib/async/cpu-budget.ts';
@@ -92,7 +92,9 @@ export class MidStreamKeeper {
     return records;
   }
 
-  /** The connections that local containers have opened, each as the `idOf` its client's packets. */
+  /**
+   * The connections that local containers have opened, each identified by `idOf` of a packet from its client.
+   */
   #openedConnections(): ReadonlySet<string> {
     const { owners, sets } = this.#options;
     const names = owners.flatMap((owner) => owner.setsStartingWith(OPENED_SETS));

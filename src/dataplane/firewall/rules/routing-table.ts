@@ -65,7 +65,10 @@ function dockerBridges({ dockerBridges: bridges, lans, guests }: RoutingZones): 
   return bridgeMatches(ofDocker, [...lans, ...guests], NFT_NAMES);
 }
 
-/** The new connections that TSFLANNEL-FORWARD, or flannel's chain, accepts on other hosts. */
+/**
+ * Matches the new connections that TSFLANNEL-FORWARD, or flannel's chain, would accept on a host with
+ * iptables.
+ */
 function clusterMatches(f: Family, config: FirewallConfig): readonly string[] {
   const { ip } = FAMILY_WORDS[f];
   const family = config.families.find((one) => familyOf(one) === f);

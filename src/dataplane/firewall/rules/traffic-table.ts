@@ -40,7 +40,7 @@ export const TRAFFIC_TABLE = 'tsflannel-traffic';
 
 /** The size of the sets that packets fill: room for the largest cluster while each host has a draining subnet too. */
 const BUSY_SUBNETS_MAX = 8_192;
-/** A counter expires this long after its last packet, which is later than its peer stops being busy. */
+/** A counter expires this long after its last packet. By then the agent no longer treats the peer as busy. */
 const COUNTER_TIMEOUT = 'timeout 15s';
 /** How long the packets that follow a counted one are not counted. The agent reads the counters no more often. */
 const PAUSE_TIMEOUT = 'timeout 1s';

@@ -45,7 +45,9 @@ export function variantsOf(config: FirewallConfig): readonly [Variant, ...Varian
   ];
 }
 
-/** The configuration with only those allowed sources that are `listed`, in nft's spelling. */
+/**
+ * The configuration with only those allowed sources that are in `listed`, the elements of an nftables set.
+ */
 export function withCheckedSources(config: FirewallConfig, listed: readonly string[]): FirewallConfig {
   const isListed = (range: Cidr): boolean =>
     listed.includes(cidrSize(range) === 1n ? cidrBase(range) : range);

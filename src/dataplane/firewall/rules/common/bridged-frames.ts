@@ -54,8 +54,8 @@ export interface Exemption {
 }
 
 /**
- * The parts of a table that let bridged frames pass. `checks` are the rules for `sources` that are put off; those that
- * accept a packet pass it on. Needs the set `tsf-members`.
+ * The parts of a table that let bridged frames pass. `checks` are the rules for `sources` that are put off
+ * until after routing; their accepts become returns. The table needs the set `tsf-members`.
  */
 export function exemptBridged(
   { foreignBridges = [] }: FirewallConfig,
@@ -69,7 +69,8 @@ export function exemptBridged(
   const pairs = foreignBridges.map(nftName).map((name) => `${name} . ${name}`);
   const staysOnBridge = `iifname . oifname @tsf-foreign-bridges rt ${ip} nexthop != @tsf-members`;
   const rules = [
-    // A packet that this host routes to a peer may leave by its own bridge too, and would get this host's MAC.
+    // Accept frames that stay on the bridge, unless their next hop is a member: such a packet may have been
+    // routed, and would reach the peer with this host's trusted MAC.
     `${staysOnBridge} accept`,
     ...checks.map((rule) => rule.replace(/ accept$/, ' return')),
   ];

@@ -12,7 +12,7 @@ import { expiringSet } from '../../../../linux/firewall/nft/nft-text.ts';
 export const DROP_SETS = { withPort: 'tsf-dropped', icmp: 'tsf-dropped-icmp' } as const;
 /** The set of packets to a service without a replica, in the table of services. */
 export const UNSERVED_SET = 'tsf-unserved';
-/** The set of packets to a service whose replicas are all on lost hosts. They get no reply. */
+/** The set of packets to a service whose replicas are all on unreachable hosts. They get no reply. */
 export const HELD_SET = 'tsf-held';
 /** The size of each set. When it is full, packets with further keys are dropped without a record. */
 export const DROPS_MAX = 1_024;

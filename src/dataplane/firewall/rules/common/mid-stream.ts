@@ -91,7 +91,10 @@ export function recordMidStream(family: Family): string {
   return `update @${MID_STREAM_SET} { ${ip} saddr . ${ip} daddr . tcp sport . tcp dport }`;
 }
 
-/** The rechecks of a table whose mid-stream chain protects these addresses. */
+/**
+ * The conntrack entries to check again after a table's mid-stream chain for these ranges was missing
+ * (drivers/rechecker.ts).
+ */
 export function midStreamRechecks(ranges: readonly Cidr[]): readonly Recheck[] {
   return ranges.map((range) => ({ kind: 'mid-stream', range }));
 }

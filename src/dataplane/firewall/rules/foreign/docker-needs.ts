@@ -85,8 +85,8 @@ function masquerades(rule: SourceNat, subnet: Cidr): boolean {
 }
 
 /**
- * Whether our chain in `raw` has work, or may get some while no agent runs. A table `raw` that only we use would cost every
- * packet of the host about 2 %.
+ * Whether tsflannel's chain in `raw` is needed now, or may become needed while no agent runs. It is avoided
+ * otherwise, because a table `raw` that only tsflannel uses costs every packet of the host about 2 %.
  */
 function isRawWorthwhile(engine: FirewallEngine, family: FirewallFamily, tables: IptablesTables): boolean {
   if (majorOf(engine) < RAW_DROP_MAJOR) return false;

@@ -18,7 +18,10 @@ export interface CniZones {
   readonly open: readonly string[];
 }
 
-/** Puts the accepts in front of the routing filter, whose first rule returns established connections to the policy. */
+/**
+ * Puts the accepts in front of the routing filter, whose first rule would leave established connections to
+ * the DROP policy.
+ */
 export function withCniAccepts(filter: RoutingRules | null, zones: CniZones | null): RoutingRules | null {
   if (zones === null) return filter;
   const closed = bridgeMatches(zones.closed, zones.open);

@@ -48,8 +48,10 @@ export function repairFlannelChains(
 }
 
 /**
- * Whether flannel's nftables tables have to stay until the next boot. They masquerade even what the administrator's rules in
- * iptables exempt. A takeover ends that, but an upgrade, which finds the chain in place, must change no source address.
+ * Whether flannel's nftables tables have to stay until the next boot. They masquerade even traffic that the
+ * administrator's iptables rules exempt, so removing them changes source addresses. That is accepted when
+ * taking over from flannel, but not when upgrading tsflannel, which shows in the iptables chain being already
+ * in place.
  */
 export function needsFlannelTables(natAtStart: ChainTable, config: FirewallConfig): boolean {
   const inChain = rulesOf(natAtStart, MASQUERADE.chain);

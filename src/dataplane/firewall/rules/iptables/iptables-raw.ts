@@ -113,7 +113,8 @@ function shortcutOf({ engine }: FirewallConfig, family: FirewallFamily): Shortcu
   const local = commonPrefix(subnets);
   if (local === undefined || cidrCovers(local, network)) return null;
   const shortcut = { network, subnets, local, tunnelEndpoint };
-  // The next container of such a Docker network may get its drop while no agent runs.
+  // No shortcut if a Docker network overlaps other hosts' addresses: Docker may add a drop for such an
+  // address while no agent runs.
   const dockerSubnets = engine?.networks.flatMap((each) => each.subnets) ?? [];
   return dockerSubnets.some((subnet) => hasRemoteAddresses(subnet, shortcut)) ? null : shortcut;
 }
@@ -142,7 +143,7 @@ function withOurJumps(table: ChainTable, { destinations, shortcut }: RawRules): 
   const present = rulesOf(table, PREROUTING);
   const others = present.filter((rule) => !isOurJump(rule));
   const first = destinations.map(jumpFor);
-  // An accept would override the policy.
+  // No shortcut under a policy of DROP, which the shortcut's accept would override.
   if (shortcut === null || dropsByPolicy(table)) return [...first, ...others];
 
   const jump = jumpFor(shortcut.network);
@@ -194,8 +195,8 @@ function jumpFor(destination: Cidr): string {
 }
 
 /**
- * Whether a rule jumps to TSFLANNEL-RAW. That includes version 0.2.0's one jump for all packets. Versions since 0.3.0
- * use the same test, and so remove the shortcut.
+ * Whether a rule jumps to TSFLANNEL-RAW, in any form, including version 0.2.0's single jump for all packets.
+ * Versions since 0.3.0 use the same test, so after a downgrade they remove the shortcut too.
  */
 function isOurJump(rule: string): boolean {
   return rule.endsWith(` -j ${RAW_CHAIN}`);

@@ -1,6 +1,7 @@
 /**
- * The iptables chains that accept the transit tunnel of forwarded ports, which its nftables table has checked. On a target,
- * Docker's own rules accept the connections. Pure.
+ * The iptables chains that accept the packets of the transit tunnel, which carries forwarded ports between
+ * hosts. The tunnel's nftables table has already checked them. On the container's host, Docker's own rules
+ * accept the connections. Pure.
  */
 import { hostCidr } from '../../../../lib/net/cidr.ts';
 import {
@@ -15,7 +16,10 @@ import type { FirewallTransit } from '../config.ts';
 const FORWARD_CHAIN = 'TSFLANNEL-PORTS';
 const INPUT_CHAIN = 'TSFLANNEL-TRANSIT';
 
-/** The lines for iptables-restore. They use the positions in `table`, and so come first. Without `transit` they remove the chains. */
+/**
+ * The iptables-restore lines for both chains; without `transit` they remove the chains. They insert by rule
+ * number in `table`, so they must precede other changes.
+ */
 export function repairTransit(table: ChainTable, transit: FirewallTransit | undefined): readonly string[] {
   if (transit === undefined)
     return [...withdraw(table, 'FORWARD', FORWARD_CHAIN), ...withdraw(table, 'INPUT', INPUT_CHAIN)];

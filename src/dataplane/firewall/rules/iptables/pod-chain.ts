@@ -58,8 +58,8 @@ export function repairPodChain(table: ChainTable, pods: PodChain | null): readon
 }
 
 /**
- * The place of a second jump, before a final drop in DOCKER-USER. Members and allowed sources need it, because they do
- * not take the detour.
+ * The place of a second jump to the pods' accepts, before a final drop in DOCKER-USER. Members and allowed
+ * sources need it, because only traffic between pods bypasses that drop through DETOUR_CHAIN.
  */
 function placeAfterDetour(table: ChainTable, pods: Pods): readonly Place[] {
   const detour = parseChain(table, DOCKER_USER).findIndex(isDetour);
@@ -80,7 +80,10 @@ function findPlace(table: ChainTable, pods: Pods, chain: string): Place {
   return { chain, index: indexAfterFilters(table, rules.slice(0, rules.indexOf(end))) };
 }
 
-/** Whether the accepts go into a chain that has the final drop, and not before the jump to that chain. */
+/**
+ * Whether the jump to the pods' accepts belongs inside `chain`, which has the final drop, rather than before
+ * the jump to `chain`.
+ */
 export function takesAccepts(table: ChainTable, chain: string): boolean {
   return hasFilters(table, chain) && !isShared(table, chain);
 }
@@ -115,7 +118,10 @@ export function isFinalDrop(table: ChainTable, pods: Pods, rule: ForeignRule, de
   return endInDrop(table, pods, parseChain(table, target), depth + 1);
 }
 
-/** Whether the chain would return no connection between pods without the detour. */
+/**
+ * Whether the chain, ignoring the jump to DETOUR_CHAIN, has a final drop and returns no connection between
+ * pods before it.
+ */
 export function hasFinalDrop(table: ChainTable, pods: Pods, chain: string): boolean {
   const rules = parseChain(table, chain).filter((rule) => !isDetour(rule));
   return endInDrop(table, pods, rules, 1);

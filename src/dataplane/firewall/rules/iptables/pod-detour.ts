@@ -1,6 +1,7 @@
 /**
- * Leads traffic between pods past the general drops in DOCKER-USER and the chains below it. An early accept would also skip policy
- * controllers, and iptables cannot skip a single rule. So just before the first general drop, that traffic goes to a copy of the
+ * Builds the detour, which leads traffic between pods past the general drops (those that name no pod) in
+ * DOCKER-USER and the chains below it. An early accept would also skip policy controllers, and iptables
+ * cannot skip a single rule. So just before the first general drop, that traffic goes to a copy of the
  * remaining rules without such drops, from which it returns to FORWARD. Pure.
  */
 import {
@@ -25,8 +26,8 @@ import {
 import { leadsToGeneralDrop, rulesBetweenPods, type UserRule, visitKey } from './pod-filters.ts';
 
 /**
- * Matches a rule that uses an ipset. A copy that refers to a set keeps the set's owner from destroying it, so sets are
- * copied only under a final drop.
+ * Matches a rule that uses an ipset. A copy that refers to a set keeps the set's owner from destroying it, so
+ * such rules are copied only if DOCKER-USER ends in a drop of all new connections (a final drop).
  */
 const USES_SET = / --(match|add|del|map)-set /;
 const SET_TARGET = / -j SET /;
@@ -80,7 +81,8 @@ export function planDetour(table: ChainTable, pods: Pods): Detour | null {
   // Logging just before the drop would record the pods' packets as blocked.
   const rest = rules.slice(rules.findLastIndex((rule) => rule.index < drop.index && !isLogging(rule)) + 1);
   const chains = copyChains(table, pods, rest);
-  // Without the detour, pods would be accepted before a final drop, and so skip the rest of FORWARD.
+  // With a final drop, copy even rules with sets. Without the detour, pods would have to be accepted before
+  // that drop, and would skip the rest of FORWARD.
   const mayCopySets = hasFinalDrop(table, pods, DOCKER_USER);
   const copies = [...chains.values()].flat();
   const obstacle = copies.find(
@@ -116,13 +118,15 @@ function copyChains(table: ChainTable, pods: Pods, first: readonly UserRule[]): 
 
   function copyRules(rules: readonly UserRule[]): readonly Copy[] {
     const copies = rules.flatMap((rule) => copyRule(rule) ?? []);
-    // Returns at the end change nothing, and those of an allow list often have a set.
+    // Omit trailing returns: they change nothing, and those of an allow list often use an ipset, which could
+    // prevent the detour.
     return copies.slice(0, copies.findLastIndex(({ body }) => !body.endsWith('-j RETURN')) + 1);
   }
 
   function copyRule(original: UserRule): Copy | null {
     const { action, text, isForPods, isSkipped } = original;
-    // Such a rule often bans the senders that reach the final drop.
+    // Do not copy a rule that adds to an ipset in a chain that pods skip: it often bans the senders that
+    // reach the final drop.
     if (isSkipped && SET_TARGET.test(text)) return null;
     const body = text.replace(/^-A \S+ ?/, '');
     if (action.kind === 'drop' || isLogging(original)) return isForPods ? { original, body } : null;

@@ -34,14 +34,20 @@ const LOG_LIMIT = / --limit(-burst)? \S+(?=.* -j (NF)?LOG)/g;
 const TUNNEL = /^flannel/;
 const SELECTING_FIELDS: readonly Field[] = ['src', 'dst', 'mark', 'connectionMark', 'sender'];
 
-/** How earlier rules have permitted some of the pods. A return outranks an accept. */
+/**
+ * Whether earlier rules have permitted selected pods, and how: by accept or by return. With both, the value
+ * is `return`.
+ */
 type PodList = 'none' | 'accept' | 'return';
 
 export interface UserRule extends ForeignRule {
   /** The number of rules before it in its chain, without the jump to the pods' accepts. */
   readonly index: number;
   readonly isForPods: boolean;
-  /** Whether the rule is the final drop of DOCKER-USER, or of the chain to which such a drop leads. */
+  /**
+   * Whether the rule is the final drop (of all new connections) of DOCKER-USER, or of the chain to which such
+   * a drop leads.
+   */
   readonly endsDockerUser: boolean;
   /** Whether the rule is in or below a chain that pods skip as a whole, because the accepts precede the jump to it. */
   readonly isSkipped: boolean;
@@ -49,7 +55,7 @@ export interface UserRule extends ForeignRule {
   readonly hasInterface: boolean;
   /** Whether every new connection meets the conditions of the rule, and of the jumps that lead to it. */
   readonly takesAllNew: boolean;
-  /** The list of pods before the rule, or before a jump that leads to it. */
+  /** How the rules before this one, or before a jump that leads to it, have permitted selected pods. */
   readonly podList: PodList;
 }
 
@@ -128,7 +134,8 @@ function takesAllPods({ action, conditions }: ForeignRule, pods: Pods): boolean 
 function podListAfter(table: ChainTable, pods: Pods, rule: ForeignRule, before: PodList): PodList {
   if (before === 'return') return before;
   if (leavesChain(rule) && selectsPods(rule, pods)) {
-    // The pods' accepts override a final drop unless local pods can return before it, so other returns count as accepts do.
+    // Only a return that this host's pods can take counts as `return`. With any other, tsflannel's accepts
+    // for pods still override a final drop, as they do after an accept.
     const isForLocalPods = !rule.conditions.some((condition) => excludesPods(condition, pods));
     return isForLocalPods ? 'return' : 'accept';
   }

@@ -2,9 +2,10 @@
  * The gateway filter, for a member that is also a VPN or NAT gateway. Other hosts trust a member's address, so whatever
  * the member masquerades would reach their containers. Only the gateway sees who really sends. Pure.
  *
- * The filter drops a client's requests to remote containers. Its other packets may be replies to a connection that this
- * host has not seen, or has forgotten. Those keep their source, so that the container's host can decide.
- * On a host that is no gateway, all packets do: that preempts a masquerade which appears while no agent runs.
+ * The filter drops a client's requests to remote containers. Its other packets may be replies to a connection
+ * that this host has not seen, or has forgotten. Those keep their source, so that the container's host can
+ * decide. On a host that is no gateway, all packets keep their source, in case a masquerade is added while no
+ * agent runs.
  *
  * The base chain has the type nat, which sees only the first packet of a connection, and so costs all others nothing.
  */

@@ -1,7 +1,7 @@
 /**
- * The ingress filter: nftables rules that block outside traffic which would otherwise get into the Docker bridges that
- * were opened for us. The rules name bridges and no peers, so they stay correct without an agent, also after `down`
- * and after a reboot. Pure.
+ * The ingress filter: nftables rules that block outside traffic which would otherwise get into the Docker
+ * bridges that were opened to any sender for the cluster's traffic. The rules name bridges and no peers, so
+ * they stay correct without an agent, also after `down` and after a reboot. Pure.
  */
 
 import type { Family } from '../../../../lib/net/ip.ts';

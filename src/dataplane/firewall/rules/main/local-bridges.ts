@@ -36,7 +36,8 @@ export function findLocalBridges(config: FirewallConfig, links: readonly HostLin
   const prefixes = localNetworks(config).length > 0 ? PREFIXES : RUNTIME_PREFIXES;
   return {
     names: [...DOCKER_BRIDGES, ...unusual.filter(isMatchable)],
-    // No prefix is safe beside an exception that nft cannot write.
+    // Match no prefixes if an exception has a name that nft cannot express, because a prefix would then match
+    // that interface too.
     prefixes: exceptions.every(isMatchable) ? prefixes : [],
     exceptions: exceptions.filter(isMatchable),
   };

@@ -184,7 +184,10 @@ function probedAddresses({ base, draining = [] }: FirewallFamily): readonly Ip[]
   return [base, ...draining.map(cidrBase)];
 }
 
-/** Accepts packets from outside the network, and those that come by a path of their subnet's holder. */
+/**
+ * Accepts packets from outside the container network, and those that arrive on an interface and from a MAC
+ * known for the peer that leases their source subnet.
+ */
 function knownSources(context: Context, lookups: readonly SetLookup[]): readonly string[] {
   return [
     `${outsideNetwork(context, 'saddr')} accept`,
@@ -311,7 +314,8 @@ function ingressFilter(context: Context, { filterSubnet, openBridges }: TableNee
   // A VPN container may pass the packets of its clients to a neighbour, whose replies the host routes back to that container.
   const bridge = containerBridge(context);
   const betweenNeighbours = bridge === null ? [] : [`iifname ${bridge} oifname ${bridge} accept`];
-  // Unless a bridge is open, the drops below are only for connections to the subnets. Named networks pass here.
+  // Unless a bridge is open, the drops below concern only this host's subnets, so other destinations, such as
+  // named networks, are accepted early.
   const elsewhere = subnets.map((subnet) => `${ip} daddr != ${subnet}`).join(' ');
   const fromOutside = regularChain('tsf-ingress', [
     'ct direction reply accept',
@@ -386,9 +390,10 @@ function postroutingChain(context: Context, bridged: Exemption): Chain {
 }
 
 /**
- * The chain that gives encrypted packets the base address as their source, which is the only NAT beside flannel's
- * chain. flannel masquerades to the base address on its WireGuard device. Here that address is on `lo`, so masquerading
- * would choose another, which peers drop.
+ * The chain that gives encrypted packets this host's base address (the first of its subnet) as their source.
+ * It is tsflannel's only NAT beside flannel's chain. flannel masquerades to the base address on its WireGuard
+ * device. Here that address is on `lo`, so masquerading would choose another address, and peers would drop
+ * the packets.
  */
 function encryptedSourcesChain({ config, family, ip }: Context): Chain {
   const { tunnel, clearTextPeers, subnet, base } = family;

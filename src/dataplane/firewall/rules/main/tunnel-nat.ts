@@ -31,8 +31,9 @@ export function tunnelNatChain(family: FirewallFamily): readonly Chain[] {
 }
 
 /**
- * The recheck that ends VXLAN flows with source NAT. A flow that was translated while the chain was missing stays
- * translated as long as it is busy, and probes never pause.
+ * The request to delete the conntrack entries of VXLAN flows with source NAT after the table is rewritten. A
+ * flow that was translated while the chain was missing stays translated as long as it is busy, and probes
+ * keep it busy.
  */
 export function tunnelRechecks({ tunnel }: FirewallFamily): readonly Recheck[] {
   return tunnel?.membersOnly ? [{ kind: 'tunnel', port: tunnel.membersOnly.port }] : [];

@@ -18,7 +18,8 @@ export function hostAccessNat(local: readonly FirewallNetwork[], leaves: string)
 }
 
 export function hostAccessChains(local: readonly FirewallNetwork[]): readonly Chain[] {
-  // NAT rules see only the first packet of a connection, so those from a time with access need a filter to end.
+  // NAT rules see only a connection's first packet, so a filter is needed to end connections that began
+  // before access was revoked.
   const ended = local
     .filter(({ hostAccess }) => hostAccess === false)
     .map(
@@ -29,8 +30,9 @@ export function hostAccessChains(local: readonly FirewallNetwork[]): readonly Ch
 }
 
 /**
- * The rechecks that end this host's connections to networks to which it has no access. The NAT rule that drops them
- * sees only a first packet, and peers accept a program that binds to the gateway's address.
+ * The requests to delete the conntrack entries of this host's connections to networks to which it has no
+ * access. Otherwise they would continue: the NAT rule that drops them sees only a first packet, and peers
+ * accept a program that binds to the gateway's address.
  */
 export function hostAccessRechecks(local: readonly FirewallNetwork[]): readonly Recheck[] {
   return local

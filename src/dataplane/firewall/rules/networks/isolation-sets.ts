@@ -1,9 +1,9 @@
 /**
  * The nftables sets by which packets of named networks are classified, each with the match that looks a packet up. Pure.
  *
- * All are hash sets with a masked address as the key, one for each prefix length in use, and usually there is one length.
- * Sets about peers are keyed by the address bits that hold the slot. Those are the same in every network, so no set grows
- * with networks times hosts.
+ * All are hash sets with a masked address as the key, one for each prefix length in use, and usually there is
+ * one length. Sets about peers are keyed by the address bits that hold the slot, the number of a host's slice
+ * (subnet) of a range. A host's slot is the same in every network, so no set grows with networks times hosts.
  */
 
 import { hostCapacity, sliceLength } from '../../../../cluster/state/networks/named-network.ts';

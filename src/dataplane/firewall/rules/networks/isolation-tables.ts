@@ -1,10 +1,11 @@
 /**
  * Describes the nftables table that isolates named networks. Pure.
  *
- * Two checks make the isolation. Before conntrack, a source address in a named network is accepted only from the bridge of
- * its slice or from a path of its holder. After routing, a packet for a named network passes only if its source is in the
- * same network, or if it belongs to a published port or an outbound connection. Packets within a network get a mark, and
- * iptables accepts only those, so nothing is accepted while this table is missing.
+ * Two checks make the isolation. Before conntrack, a source address in a named network is accepted only from
+ * the network's bridge if it is in this host's slice (subnet), or else from an interface and MAC of the peer
+ * whose slice it is in. After routing, a packet for a named network passes only if its source is in the same
+ * network, or if it belongs to a published port or an outbound connection. Packets within a network get a
+ * mark, and iptables accepts only those, so nothing is accepted while this table is missing.
  */
 
 import { gatewayOf } from '../../../../cluster/state/networks/named-network.ts';
@@ -135,8 +136,9 @@ function sources({ named, all, strays, vxlan, bridged }: Context): Part {
     ...(closed === null ? [] : [...closed.rules, `iifname ${strays} accept`]),
     `ip saddr != ${all} iifname != ${ANY_BRIDGE} ${unrelated.length > 0 ? 'goto tsf-unrelated' : 'accept'}`,
     ...[...own, ...held].map(({ rule }) => `${rule} accept`),
-    // What a gateway container passes on to its neighbours. `forward` lets only replies through. An expiring TTL or an IP
-    // option would make this host quote the packet in an ICMP error to the claimed source.
+    // Accept external packets that a gateway container forwards to its neighbours; `forward` lets only
+    // replies through. Exclude an expiring TTL and IP options, which would make this host quote the packet in
+    // an ICMP error to the claimed source.
     ...onOwnBridge(named.local, 'ip daddr', 'slice').map(
       ({ rule }) => `${rule} ${FROM_OUTSIDE} ip ttl > 1 ip hdrlength 5 fib daddr type unicast accept`,
     ),
@@ -202,7 +204,8 @@ function forward({ config, family, named, all, strays, vxlan, bridged }: Context
   const pairs = named.local.map(({ bridge }) => `${nftName(bridge)} . ${nftName(bridge)}`);
   const hasGuests = internal.length > 0 && bridged.routed.length > 0;
   const rules = [
-    // A port of this host may lead to a guest on the uplink's bridge, and such a packet counts as bridged.
+    // Destination NAT may send an internal network's packet to a guest on the uplink's bridge. Drop it here,
+    // or the next rules would accept it as bridged.
     ...(hasGuests
       ? ['ct status dnat ip saddr @tsf-internal iifname . oifname @tsf-foreign-bridges drop']
       : []),

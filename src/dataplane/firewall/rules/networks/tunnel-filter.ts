@@ -23,7 +23,10 @@ export function findVxlanId(rules: string): VxlanId | null {
   return port === undefined ? null : { port: Number(port), vni: Number(vni) };
 }
 
-/** The chain for VXLAN packets that arrive. Masqueraded, those of a container would count as a member's. Needs `tsf-members`. */
+/**
+ * The chain that drops arriving VXLAN packets of containers, which after masquerading would pass as a
+ * member's. Needs `tsf-members`.
+ */
 export function inboundVxlanChain(uplinks: readonly string[]): Chain {
   return regularChain('tsf-vxlan', [
     `iifname ${anyOf(uplinks)} return`,
@@ -34,9 +37,10 @@ export function inboundVxlanChain(uplinks: readonly string[]): Chain {
 }
 
 /**
- * Drops the VXLAN packets of unprivileged users. The kernel's own carry the socket of their inner packet, so they too belong
- * to a user if a program of this host talks to a remote container. They also inherit its mark, which such a user cannot set.
- * Needs `tsf-default-network`, in which the tunnel's next hops are.
+ * Drops the VXLAN packets of unprivileged users. The kernel's own VXLAN packets keep the socket of their
+ * inner packet, so they may belong to a user too. To tell them apart, the inner packet gets a mark, which the
+ * outer packet inherits and which such a user cannot set. Needs `tsf-default-network`, which contains the
+ * tunnel's next hops.
  */
 export function usersChains(vxlan: VxlanId): readonly Chain[] {
   const unprivileged = `meta skuid != 0 ${hasMark(UNMARKED)}`;
@@ -48,7 +52,10 @@ export function usersChains(vxlan: VxlanId): readonly Chain[] {
   ];
 }
 
-/** The chain for a member that has no other rules for named networks. Frames that are only bridged have no input interface here. */
+/**
+ * The chain that drops containers' VXLAN packets at postrouting, on a member that has no other rules for
+ * named networks. Frames that are only bridged pass, because they have no input interface at this hook.
+ */
 export function departuresChain(vxlan: VxlanId): Chain {
   const senders = [
     'meta iifkind "bridge" ct status snat',

@@ -32,7 +32,10 @@ import { CLIENTS_ONLY, clientCheck, midStreamChain } from '../common/mid-stream.
 import type { FirewallNetwork, NetworkEnvironment } from '../config.ts';
 import { ANY_BRIDGE } from '../networks/bridge-filter.ts';
 
-/** The table that confines the bridges of Compose projects, and records attempts for a week. */
+/**
+ * The table that limits the outbound traffic of Compose projects' bridges, and records denied connections for
+ * a week.
+ */
 export const EGRESS_TABLE = 'tsflannel-egress';
 
 const DNS_PORT = 53;
