@@ -185,7 +185,10 @@ export class DataPlane implements AsyncDisposable {
     ];
   }
 
-  /** True once Docker may start: subnet.env is written, the routes were synchronised once, and containers are protected or closed. */
+  /**
+   * True once Docker may start: subnet.env is written, the routes were synchronised once, and the firewall
+   * protects the containers, or their traffic is blocked.
+   */
   get ready(): boolean {
     return this.#pass.hasFinished && this.#isSynced;
   }
@@ -257,12 +260,17 @@ export class DataPlane implements AsyncDisposable {
     return this.#desired.devices.filter(({ name }) => name !== TRANSIT_DEVICE);
   }
 
-  /** Whether this host should have the tunnel for forwarded ports, and has its table. */
+  /**
+   * Whether this host should have the tunnel for forwarded ports. That requires the tunnel's nftables table
+   * to be in place.
+   */
   get hasTransit(): boolean {
     return this.#desired.devices.some(({ name }) => name === TRANSIT_DEVICE);
   }
 
-  /** The addresses of an entry host that reply by a routing table of their own. */
+  /**
+   * The addresses on which this host takes forwarded ports and whose replies use a separate routing table.
+   */
   get sourceRoutes(): readonly SourceRoute[] {
     return this.#pass.sourceRoutes.current;
   }
@@ -368,8 +376,9 @@ export class DataPlane implements AsyncDisposable {
   }
 
   /**
-   * The input of `render`, which follows the route lookup. With newer leases the firewall would not know yet which peers
-   * are on the L2 and would drop their packets, and routes would be computed for the paths of an older configuration.
+   * The input of `render`: the newest state, but with the leases and interface of the last finished route
+   * lookup. With newer leases the firewall would not know yet which peers are on-link and would drop their
+   * packets, and routes would be computed for the paths of an older configuration.
    */
   get #renderInput(): HostState | null {
     const state = this.#state;

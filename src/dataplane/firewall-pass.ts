@@ -122,7 +122,10 @@ export class FirewallPass {
     this.#transit = tables && new TransitFilter(tables, () => context.wake());
   }
 
-  /** Whether a pass has run to its end, so that containers are protected or closed. */
+  /**
+   * Whether a pass has run to its end, so that the firewall protects the containers, or their traffic is
+   * blocked.
+   */
   get hasFinished(): boolean {
     return this.#hasFinished;
   }

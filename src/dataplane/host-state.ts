@@ -45,7 +45,9 @@ export interface HostState {
   readonly unfiltered?: readonly Family[];
   /** True while the tunnel for forwarded ports lacks its table, and so must not exist. */
   readonly isTransitUnfiltered?: boolean;
-  /** The addresses of an entry host that reply by a routing table of their own. */
+  /**
+   * The addresses on which this host takes forwarded ports and whose replies use a separate routing table.
+   */
   readonly sourceRoutes?: readonly SourceRoute[];
   readonly options: Pick<
     AgentOptions,

@@ -21,8 +21,8 @@ export function containerMtu({ config, keepsFlannelMtu }: MtuInput, linkMtu: num
 }
 
 /**
- * The MTU that flanneld writes. A bridge drops large packets between pods with different MTUs, so new pods have to get
- * the same.
+ * The MTU that flanneld writes. New pods must get the same MTU as existing ones, because a bridge drops large
+ * packets between pods with different MTUs.
  */
 function flannelMtu({ Backend: backend, WireGuard: wireguard }: NetworkConfig, linkMtu: number): number {
   if (backend.Type === 'vxlan') return vxlanMtu(backend, 4, linkMtu);

@@ -19,8 +19,8 @@ export class BlindSearch {
   }
 
   /**
-   * The endpoint to try next; null to stay. `plan` lists the endpoints for a pass. The last one stays in the kernel until
-   * the next pass.
+   * The endpoint to try next; null to keep the current one. `plan` lists the endpoints for one pass of
+   * trials. Its last endpoint stays in the kernel until the next pass.
    */
   next(
     current: UdpEndpoint,

@@ -7,7 +7,9 @@ import { type DirectEndpoints, distinct, isSameEndpoint } from './addresses.ts';
 import { isMuchFaster } from './endpoint-choice.ts';
 import { unverifiedPauseMs } from './schedule.ts';
 
-/** How many of the best relays a round includes. It also has one of the others, in turn. */
+/**
+ * How many of the best relays each round of probes includes. One of the other relays is added, in rotation.
+ */
 const BEST_RELAYS = 2;
 
 export class Candidates {
@@ -60,7 +62,9 @@ export class Candidates {
     this.#local.hasWorked = true;
   }
 
-  /** Records what a probe of the peer tells. */
+  /**
+   * Records the source of a probe from the peer, and the endpoint on its NAT router that the probe reports.
+   */
   noteProbe(source: UdpEndpoint, kind: EndpointKind, mapped: UdpEndpoint | null): void {
     this.#mapped = mapped;
     if (kind === 'local') this.noteLocal();

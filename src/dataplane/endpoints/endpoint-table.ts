@@ -68,7 +68,10 @@ export class EndpointTable {
     localIp: null,
     isTranslated: false,
   };
-  /** Whether a proved local address is of use, because the configuration has direct paths. */
+  /**
+   * Whether peers' local addresses need verifying. Only `Encryption: sites` sends clear text to such an
+   * address.
+   */
   #wantsProofs = false;
 
   /** `nextId` returns the id for a probe, which it has never returned before. */
@@ -126,8 +129,8 @@ export class EndpointTable {
   }
 
   /**
-   * The probes to send and the moves to make now, which are recorded as done. A peer that is not in `seen` is
-   * not in the kernel yet, and has to wait.
+   * Returns the probes to send and the endpoint changes to make now, and assumes that the caller does both.
+   * Peers that are missing from `seen` are not in the kernel yet, and are skipped.
    */
   step(seen: ReadonlyMap<string, Observation>, nowMs: number): Step {
     this.#expire(nowMs);
@@ -150,7 +153,8 @@ export class EndpointTable {
       this.#replied(peer, source, message, nowMs);
       return null;
     }
-    // The peer cannot see that our leg to its relay is relayed too. Without a reply it picks another relay.
+    // Do not reply through an unusable relay, such as one that this host itself reaches only through a relay.
+    // The peer cannot know that, but picks another relay if it gets no reply.
     const isRelayed = this.#relays.isRelay(source);
     if (isRelayed && !this.#relays.isUsable(source)) return null;
     peer.probed(source, message.endpoint, nowMs);
@@ -164,7 +168,8 @@ export class EndpointTable {
     this.#awaited.delete(id);
     peer.replied(source, nowMs - probe.sentMs, nowMs);
     const kind = peer.kindOf(source);
-    // A foreign machine could pass the probe on to the peer, but the peer would not see it come from our local address.
+    // Accept the local address only if the peer saw the probe come from this host's local address. That rules
+    // out a foreign machine at that address which forwards the probe to the peer.
     if (kind === 'local' && seen?.ip === this.#own.localIp) this.#proofs.add(peer, source.ip, nowMs);
     if (kind === 'public' && this.#mapping.replied(peer, seen))
       for (const other of this.#peers.values()) if (other.isBusy) other.hurry();
@@ -174,7 +179,10 @@ export class EndpointTable {
     return peer.roundDueMs(this.#wantsProofs && this.#proofs.of(peer) === null);
   }
 
-  /** Starts the rounds that are due, as far as the rate limit allows: busy peers first, and of those the dead ones. */
+  /**
+   * Starts the rounds of probes that are due, as far as the rate limit allows: busy peers first, and of those
+   * the dead ones.
+   */
   #startRounds(peers: readonly PeerSearch[], nowMs: number): readonly Outgoing[] {
     const due = peers
       .map((peer) => ({

@@ -23,7 +23,10 @@ export class Handovers implements AsyncDisposable {
     this.#claim = claim;
   }
 
-  /** Why the last handover has failed. The move is then undone again, traffic stays where it works, and the move is repeated. */
+  /**
+   * Why the handover table could not be written. Traffic then stays on the old, working endpoint, and the
+   * move is retried.
+   */
   get problems(): readonly Problem[] {
     return this.#problems;
   }

@@ -29,7 +29,11 @@ export class OwnMapping {
     return this.#asked;
   }
 
-  /** Takes note of a reply from a public endpoint. Returns whether the mapping has changed; two peers that disagree are no change. */
+  /**
+   * Records the endpoint that a peer has seen this host's probe come from. Returns whether the NAT mapping
+   * has changed. Different peers may see different endpoints, so each peer is compared only with its own last
+   * report.
+   */
   replied(peer: PeerSearch, seen: UdpEndpoint | null): boolean {
     if (peer !== this.#asked || seen === null) return false;
     const before = this.#seenBy.get(peer);

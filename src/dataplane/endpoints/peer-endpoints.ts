@@ -1,7 +1,8 @@
 /**
- * Maintains the WireGuard endpoints of all peers. The reconciler gives a new peer its first endpoint; after that only
- * WireGuard and this class change it. It owns the timer and the clock, and the endpoint table decides. A cluster without
- * NAT has no probes and no polling: there, a dead tunnel just gets the announced endpoint back.
+ * Maintains the WireGuard endpoints of all peers. The reconciler gives a new peer its first endpoint; after
+ * that only WireGuard and this class change it. This class does the I/O and the timing, and EndpointTable
+ * makes the decisions. A cluster without NAT has no probes and no polling: there, a dead tunnel just gets the
+ * announced endpoint back.
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { Problem } from '../../api/status.ts';
@@ -106,7 +107,10 @@ export class PeerEndpoints implements AsyncDisposable {
     this.check();
   }
 
-  /** Schedules a step. To be called when a tunnel's state or the kernel's peers may have changed. */
+  /**
+   * Schedules a review of the endpoints. To be called when a tunnel's state or the kernel's peers may have
+   * changed.
+   */
   check(): void {
     if (this.#snapshot === null) return;
     this.#worker.wake(this.#steppedAtMs + stepPausesMs(this.#peers.size).min - performance.now());
@@ -165,7 +169,7 @@ export class PeerEndpoints implements AsyncDisposable {
     }
   }
 
-  /** Updates `#peers` and `#reach` from the table. Returns whether the latter has changed. */
+  /** Updates `#peers` and `#reach` from the table. Returns whether `#reach` has changed. */
   #refresh(): boolean {
     const peers = this.#table.peers;
     for (const peer of peers) this.#logChange(this.#peers.get(peer.publicKey), peer);
@@ -176,7 +180,10 @@ export class PeerEndpoints implements AsyncDisposable {
     return !isDeepStrictEqual(before, this.#reach);
   }
 
-  /** Logs an endpoint when it is first seen to work. The trials of a dead tunnel are left out. */
+  /**
+   * Logs an endpoint when it is first seen to work. Endpoints that are only tried while the tunnel is dead
+   * are not logged.
+   */
   #logChange(before: PeerEndpoint | undefined, { lease, endpoint, kind, isDead }: PeerEndpoint): void {
     if (before === undefined || isDead) return;
     if (isDeepStrictEqual(before.endpoint, endpoint) && !(before.isDead && this.#isProbing)) return;

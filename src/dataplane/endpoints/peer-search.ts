@@ -15,9 +15,12 @@ import { type Observation, TunnelHealth } from './tunnel-health.ts';
 
 /** Endpoints are tried blindly once the tunnel is dead, and neither a packet nor a reply has arrived for this long. */
 const SILENCE_MS = 1_500;
-/** The least time between two rounds that the peer's probes cause. */
+/** The least time between two invited rounds, which are those that a probe from the peer triggers. */
 const INVITED_PAUSE_MS = 500;
-/** For this long after a direct reply, the peer's probes cause no round. Otherwise two hosts could take turns forever. */
+/**
+ * For this long after a direct reply, the peer's probes trigger no round. Otherwise two hosts could trigger
+ * each other forever.
+ */
 const KNOWN_MS = 3_000;
 /** For this long after a peer has announced another address, its former address is replaced even if it works. */
 const RETIRE_MS = 10_000;
@@ -34,7 +37,10 @@ export interface Relays {
   isUsable(endpoint: UdpEndpoint): boolean;
   /** The endpoints of `target` at all usable relays, the most promising first. */
   usable(target: Lease): readonly UdpEndpoint[];
-  /** Whether this host may try the relay without probes. Of two hosts only one outranks the other, so no loop forms. */
+  /**
+   * Whether this host may try the relay without probes. Hosts are ranked, and only a higher-ranking relay
+   * qualifies, so two hosts never relay through each other.
+   */
   outranksUs(endpoint: UdpEndpoint): boolean;
 }
 
@@ -62,8 +68,8 @@ export class PeerSearch {
   #blind = new BlindSearch();
   #works = true;
   /**
-   * The rounds of probes since the endpoint or its health last changed. `#turn` counts on across such
-   * changes.
+   * The rounds of probes since the endpoint or its health last changed. `#turn`, which rotates the relays, is
+   * never reset.
    */
   #rounds = 0;
   #turn = 0;
@@ -157,7 +163,7 @@ export class PeerSearch {
     const { candidates } = this;
     const local = candidates.takeLocal(nowMs);
     if (this.#isInvited && nowMs >= this.#invitedAtMs + INVITED_PAUSE_MS) {
-      // No relay is probed here, because that would invite the peer in turn.
+      // No relay is probed here, because a relayed probe would trigger a round at the peer in turn.
       this.#isInvited = false;
       this.#invitedAtMs = nowMs;
       return distinct([local, ...candidates.public]);
@@ -172,8 +178,9 @@ export class PeerSearch {
   }
 
   /**
-   * Takes note of a probe of the peer. One through a relay means that the peer has just opened its router for our
-   * probes. A direct one may show an endpoint that works. Both invite a round.
+   * Records a probe from the peer, and schedules a round of probes if that may help. A relayed probe means
+   * that the peer has just opened its NAT router for this host's probes. A direct probe may show an endpoint
+   * that works.
    */
   probed(source: UdpEndpoint, mapped: UdpEndpoint | null, nowMs: number): void {
     const kind = this.kindOf(source);
@@ -205,7 +212,9 @@ export class PeerSearch {
     return Math.max(silentSinceMs + SILENCE_MS, this.#blind.dueMs(this.isBusy));
   }
 
-  /** The change to make in the kernel now, which counts as made; null if there is none. */
+  /**
+   * The endpoint change to make in the kernel now; null if there is none. Assumes that the caller makes it.
+   */
   decide(nowMs: number): Move | null {
     const to = this.#chooseAnnounced(nowMs) ?? this.#chooseReplying(nowMs) ?? this.#chooseBlindly(nowMs);
     if (to === null) return null;
@@ -239,7 +248,10 @@ export class PeerSearch {
     return this.#blind.next(this.current, (passes) => this.#blindPass(passes), isAllowed, nowMs);
   }
 
-  /** The endpoints to try without probes, the most promising first. It ends with the one to wait on. */
+  /**
+   * The endpoints to try without probes, the most promising first. The last one stays in the kernel if none
+   * works.
+   */
   #blindPass(passes: number): readonly UdpEndpoint[] {
     const { candidates } = this;
     const { announced } = candidates.direct;

@@ -10,7 +10,8 @@ export function reachOf(peers: readonly PeerEndpoint[], before: Reach, hasDirect
   const relays = new Map<NodeId, Lease>();
   const localAddresses = new Map<Cidr, Ip>();
   for (const { lease, relay, isDead, provedAddress } of peers) {
-    // The trials of a dead tunnel change no route and no firewall rule.
+    // While a tunnel is dead its endpoint is only a trial, so keep the previous relay: routes and firewall
+    // rules stay unchanged.
     const used = isDead ? before.relays.get(lease.nodeId) : relay;
     if (used) relays.set(lease.nodeId, used);
     if (hasDirectPaths && provedAddress !== null && lease.subnet !== null)

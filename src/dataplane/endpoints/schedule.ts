@@ -42,8 +42,8 @@ export function passPauseMs(passes: number, isBusy: boolean): number {
 }
 
 /**
- * How long an endpoint is tried without probes. The first passes are quick, because they can use the session that WireGuard
- * has. Later ones wait for a handshake, which WireGuard repeats every five seconds.
+ * How long an endpoint is tried without probes. The first passes are quick, because they can use the session
+ * that WireGuard has. Later passes wait for a handshake, which WireGuard repeats every five seconds.
  */
 export function trialMs(passes: number): number {
   return passes < QUICK_PASSES ? 2 * SECOND : 6 * SECOND;

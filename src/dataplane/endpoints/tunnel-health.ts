@@ -22,7 +22,10 @@ export interface Observation extends TunnelProbes {
   readonly receivedBytes: number;
 }
 
-/** The state of a tunnel with one path for each subnet of the peer. These are probed at different rates: the newest result counts. */
+/**
+ * The state of a tunnel, from the states of its paths, one for each subnet of the peer. The paths are probed
+ * at different rates, so the newest result decides.
+ */
 export function tunnelState(paths: readonly Evidence[]): EvidenceState {
   const working = paths.filter(({ state }) => state === 'up');
   const isDead = paths.some(

@@ -38,9 +38,9 @@ const CONTENT_BYTES = NOTE.bytes - NOTE.content;
 const note = (field: keyof typeof NOTE, offset = 0): Address => ['r8', NOTE[field] + offset];
 
 /**
- * Saves the note about the received packet, and leaves the packet to the ordinary path. A waiting note from
- * another MAC address voids both: if the firewall drops one of two like packets, the egress program cannot
- * tell which.
+ * Saves the note about the received packet, and leaves the packet to the ordinary path. If its place holds an
+ * unexpired note from another MAC address, both are voided: should the firewall drop one of the two packets,
+ * the egress program could not tell which one got through.
  */
 export function saveNote(variant: Variant): Code {
   const notedMacs = note('content', WORKSPACE.ingress - WORKSPACE.key + INGRESS.macs);
@@ -68,7 +68,7 @@ export function voidNote(variant: Variant): Code {
   return [findPlace(variant, 'received', 'void'), store(note('isVoid'), 'u8', 1)];
 }
 
-/** Puts the note for the sent packet into the workspace. Passes if there is none. */
+/** Copies the note for the sent packet into the workspace. Jumps to `pass` if there is no valid note. */
 export function fetchNote(variant: Variant): Code {
   return [
     findPlace(variant, 'sent', 'fetch'),

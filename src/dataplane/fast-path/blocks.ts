@@ -1,6 +1,7 @@
 /**
- * The building blocks that the fast path's programs share. Pure. Throughout, r6 is the packet, r7 the workspace and r8 the
- * flow's record. A jump to `pass` leaves the packet to the ordinary path.
+ * The building blocks that the fast path's programs share. Pure. Throughout, r6 is the packet, r7 the
+ * workspace (the per-CPU variables) and r8 the flow's cache record. A jump to `pass`, or "passing", leaves
+ * the packet to the kernel's ordinary forwarding path.
  *
  * Without CAP_PERFMON, Linux 6.1 does not let a program compare pointers, so packets are read and written through helpers.
  */
@@ -156,7 +157,10 @@ export function recordRound(maps: Maps): Code {
   return [setToMapValue('r2', maps.settings), copy(flow('round'), ['r2', SETTINGS.round], 4)];
 }
 
-/** Fills in the key of the other direction, whose packets arrive with the remote address after this one's NAT. */
+/**
+ * Fills in the key of the connection's other direction. Its remote address is the one that NAT gives to this
+ * direction's packets.
+ */
 export function buildReverseKey({ direction, family }: Variant): Code {
   return [
     copy(workspace('reverseKey'), workspace('key'), KEY.bytes),

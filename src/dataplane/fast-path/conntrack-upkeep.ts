@@ -1,7 +1,8 @@
 /**
- * Repairs the conntrack entries of cached TCP connections that have fallen idle or were reset
- * (conntrack-bypass.ts). Time is divided into rounds, and each record names the round of its last verdict. So
- * a connection needs no repair while it is busy, or if it closes normally.
+ * Repairs the conntrack entries of cached TCP connections that have fallen idle or were reset, because
+ * conntrack has missed their packets (conntrack-bypass.ts). Time is divided into rounds, and each cached flow
+ * records the round in which the firewall last accepted one of its packets (its last verdict). A connection
+ * that is busy, or closes normally, needs no repair.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { ConntrackBypass, readTcpTimeouts } from '../../linux/netlink/conntrack/conntrack-bypass.ts';
@@ -23,7 +24,7 @@ export class ConntrackUpkeep implements AsyncDisposable {
   async endRound(): Promise<void> {
     if (this.#hadVerdicts) await this.#repair([this.#round - 1]);
     this.#cache.startRound(++this.#round);
-    // Each verdict takes a packet on the ordinary path.
+    // A verdict needs a packet on the ordinary path, so an unchanged count means that there was none.
     const { ordinaryPackets } = this.#cache.packets();
     this.#hadVerdicts = ordinaryPackets !== this.#ordinaryPackets;
     this.#ordinaryPackets = ordinaryPackets;

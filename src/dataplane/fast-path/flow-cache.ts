@@ -25,7 +25,7 @@ import {
 } from './layout.ts';
 import { learnProgram } from './learn-program.ts';
 
-/** The records that are read at once. Settling as many connections takes a few milliseconds. */
+/** How many flow records are read at once. Repairing that many conntrack entries takes a few milliseconds. */
 const BATCH = 256;
 /** A sysctl that shows whether the kernel has IPsec. */
 const IPSEC_SYSCTL = '/proc/sys/net/core/xfrm_acq_expires';
@@ -109,7 +109,10 @@ export class FlowCache implements Disposable {
     this.#settings.update(u32(0), this.#settingsValue);
   }
 
-  /** Yields, in batches, the TCP flows of these rounds that have bypassed conntrack or were reset. */
+  /**
+   * Yields, in batches, the TCP flows that were last accepted or reset in one of these rounds
+   * (conntrack-upkeep.ts), and have bypassed conntrack or were reset.
+   */
   *tcpFlowsOf(rounds: readonly number[]): Generator<readonly TcpFlow[]> {
     for (const { count, keys, values } of this.#flows.batches(BATCH)) {
       const found: TcpFlow[] = [];
@@ -143,7 +146,10 @@ export class FlowCache implements Disposable {
     this.#settings.update(u32(0), this.#settingsValue);
   }
 
-  /** Lets packets that arrive on an interface be learned. Routing sees them arrive on `routedAs`. */
+  /**
+   * Allows caching of the flows that arrive on an interface. `routedAs` is the interface on which routing
+   * sees them arrive.
+   */
   addInterface(index: number, routedAs: number): void {
     this.#interfaces.update(u32(index), u32(routedAs));
   }

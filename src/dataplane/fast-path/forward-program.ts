@@ -1,9 +1,11 @@
 /**
  * The ingress program, on a container's veth or an uplink. Pure.
  *
- * It forwards a packet only if the ordinary path has just forwarded one like it: of the same connection and direction,
- * from the same interface and MAC address, with the same TTL and DSCP, and at least as large. So it needs no rules, routes
- * or MTUs of its own. Of any other packet it leaves a note, from which learn-program.ts learns if the packet leaves again.
+ * It forwards a packet only if the ordinary path has just forwarded one like it: of the same connection and
+ * direction, from the same interface and MAC address, with the same TTL and DSCP, and at least as large. So
+ * it needs no rules, routes or MTUs of its own. For any other packet it saves a note of how the packet
+ * arrived. If the kernel forwards that packet, learn-program.ts uses the note to give the flow a verdict: a
+ * short-lived permission to bypass the firewall.
  *
  * A forwarded packet is sent through the other interface like any other, so qdiscs, filters, counters and tcpdump there
  * see it. It can overtake a packet of the same batch that takes the ordinary path.
@@ -99,13 +101,15 @@ export function forwardProgram(variant: Variant): Code {
     family === 4 ? rewriteIpv4(variant) : rewriteIpv6(),
     send(),
 
-    // If the rules drop this packet, the other direction gets no new verdict either.
+    // The verdict has expired. Clear `hasPassed`, so that if the firewall now drops this packet, the other
+    // direction's verdict is not renewed either.
     label('expired'),
     store(flow('hasPassed'), 'u8', 0),
     label('leave note'),
     isInbound ? saveNote(variant) : [store(workspace('hasNote'), 'u8', 1), jump('pass')],
 
-    // Conntrack must see what follows, and the ports may belong to a new connection now.
+    // SYN, FIN or RST: forget the connection, because conntrack must see the next packets, and the ports may
+    // be reused.
     label('opens or closes'),
     isInbound ? voidNote(variant) : [],
     [findPacketCounter(variant), store(['r0', 0], 'u32', 0)],
@@ -263,8 +267,8 @@ function send(): Code {
 }
 
 /**
- * Deletes the records of both directions. After a TCP reset, the record of its direction stays without a
- * verdict, for the agent to find.
+ * Deletes the cache records of both directions. After a TCP reset, the sender's record is only disabled and
+ * marked, so that the agent finds it and closes the conntrack entry.
  */
 function forgetConnection(variant: Variant): Code {
   const { maps } = variant;
@@ -293,7 +297,10 @@ function requireOwnReset(otherwise: string): Code {
   ];
 }
 
-/** Passes the first packets of a TCP connection. UDP needs a record at once, because a receiver may reply only once. */
+/**
+ * Leaves the first packets of a TCP connection uncached. UDP is cached at once, because a receiver may reply
+ * only once.
+ */
 function skipYoungConnection(variant: Variant): Code {
   return [
     findPacketCounter(variant),

@@ -11,7 +11,10 @@ export const DIRECTIONS: readonly Direction[] = ['outbound', 'inbound'];
 
 /** How long the firewall's verdict on one packet holds for the packets that follow it. */
 export const VERDICT_MS = 500;
-/** How long a note waits for its packet. The programs' clock advances in steps of up to 10 ms. */
+/**
+ * How long the ingress program's note about a packet stays valid for the egress program. The programs' clock
+ * advances in steps of up to 10 ms.
+ */
 export const NOTE_MS = 20;
 export const NS_PER_MS = 1_000_000;
 /**
@@ -19,9 +22,12 @@ export const NS_PER_MS = 1_000_000;
  * 64 packets from a NIC at once.
  */
 export const NOTE_INDEX_BITS = 8;
-/** The length of a round (conntrack-upkeep.ts). */
+/** The interval at which the conntrack entries of idle connections are repaired (conntrack-upkeep.ts). */
 export const ROUND_MS = 5_000;
-/** The TCP packets after the SYNs that leave no record, so that a connection of one request costs little. */
+/**
+ * How many TCP packets after the SYNs are not cached, so that a connection with a single request costs
+ * little.
+ */
 export const PACKETS_BEFORE_RECORD = 5;
 /** The most flow records; a connection has two. A further record replaces the least recently used. */
 export const FLOWS_MAX = 65_536;

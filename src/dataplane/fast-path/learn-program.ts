@@ -1,10 +1,11 @@
 /**
  * The egress program, on an uplink or a container's veth. Pure.
  *
- * A packet that gets here has passed every firewall rule of this host. If it is the packet of forward-program.ts's note,
- * unchanged but for routing and NAT of the remote IPv4 address, and without a foreign mark, the program records
- * where it went. It gives the flow a verdict if the packet has the mark of admission-table.ts, and the other
- * direction has passed too, with the opposite NAT.
+ * A packet that gets here has passed every firewall rule of this host. If it is the packet of
+ * forward-program.ts's note, unchanged but for routing and NAT of the remote IPv4 address, and without a
+ * foreign mark, the program records where it went. It gives the flow a verdict (a short-lived permission to
+ * bypass the firewall) if the packet has the mark of admission-table.ts, and the other direction has passed
+ * too, with the opposite NAT.
  *
  * The note may be lost if a packet waits in a queue or changes processors. Then a later packet is learned instead.
  */
@@ -103,7 +104,10 @@ function rejectDuplicate(variant: Variant): Code {
   ];
 }
 
-/** Jumps if IPsec has decrypted the packet. Its verdict would also hold for a forgery in clear text. */
+/**
+ * Jumps if IPsec has decrypted the packet. Caching its flow would also admit forged packets that arrive in
+ * clear text.
+ */
 function rejectDecrypted(): Code {
   return [
     [set('r1', 'r6'), set('r2', 0), setToAddress('r3', workspace('ipsecState')), set('r4', XFRM_STATE_BYTES)],
@@ -156,7 +160,8 @@ function requireNotedPacket(variant: Variant, use: string): Code {
   const { maps, family } = variant;
   return [
     family === 4 ? requireSameButForNat(variant, use) : requireSame(IP_HEADER_AT, headerBytes(family)),
-    // The note may be about a forgery that the firewall dropped, and this the original from an interface without programs.
+    // The packet must also have arrived on the noted interface. Otherwise the note could describe a forged
+    // copy that the firewall dropped, while this packet came from an interface without programs.
     [lookUp(maps.interfaces, workspace('ingress', INGRESS.interfaceIndex)), jumpIf('r0', '==', 0, 'pass')],
     when(['r0', 0], 'u32', '!=', packet('ingressIndex'), 'pass'),
   ];
@@ -226,7 +231,7 @@ function recordFlow(variant: Variant): Code {
   ];
 }
 
-/** Passes unless the other direction has passed all rules, and undoes this one's NAT. */
+/** Jumps to `pass` unless the other direction has passed all firewall rules too, with the opposite NAT. */
 function requireReverseFlow(variant: Variant): Code {
   const { maps, direction, family } = variant;
   const reverse = (field: keyof typeof FLOW, offset = 0): Address => ['r0', FLOW[field] + offset];

@@ -3,7 +3,8 @@
  * programs can do that for a single connection, so it takes two sysctls.
  *
  * fast-path.json in the run directory is written before each change, so that the next agent or `down` can
- * resume the checks after `kill -9`. It is apart from found.json, in which 0.3.0 accepts no further sysctls.
+ * resume the checks after `kill -9`. Other original sysctl values are in found.json, but version 0.3.0 would
+ * reject that file if it listed these two.
  */
 
 import { join } from 'node:path';
@@ -76,7 +77,10 @@ export class WindowChecks {
     });
   }
 
-  /** Restores the sysctls after the programs have gone. Open connections between containers stay exempt. */
+  /**
+   * Restores the sysctls after the programs have gone. Open connections between containers stay exempt from
+   * the checks.
+   */
   resume(): Promise<void> {
     return this.#enqueue(async () => {
       const found = await this.#read();

@@ -18,7 +18,10 @@ export interface InterfaceFacts {
   readonly defaultIfaces: Readonly<Record<Family, string | null>>;
   /** The address from which the kernel sends by that route in IPv4; null if it is not known. */
   readonly defaultSource: Ip | null;
-  /** The interfaces of all next hops of the routes to other hosts, apart from default routes. Read only on a host that may be routed. */
+  /**
+   * The interfaces of all next hops of the routes to other hosts, apart from default routes. Read only if
+   * this host has an address on `lo` or a dummy device.
+   */
   readonly ifacesToHosts: readonly string[];
   /** The interfaces of all next hops of the best default route: that of IPv4, or else that of IPv6. */
   readonly ifacesToAnywhere: readonly string[];
@@ -39,7 +42,7 @@ const HOSTS_MAX = 32;
 
 /** The addresses of other hosts whose routes show the uplinks. */
 export function sampleHosts({ canReach, joins, peers, last }: Destinations): readonly Ip[] {
-  // The addresses of a command matter only until the cluster is known.
+  // The addresses given to `join` or `init` are used only until the peers' addresses are known.
   const hosts = last.peers?.length ? last.peers : [joins, ...peers];
   return [canReach, ...hosts].filter((ip) => ip !== null).slice(0, HOSTS_MAX);
 }

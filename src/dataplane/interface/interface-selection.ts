@@ -36,7 +36,7 @@ export interface HostInterface {
   readonly mtu: number;
   /** The interfaces that carry the packets, if `iface` is `lo` or a dummy device. Read them with `uplinksOf`. */
   readonly uplinks?: readonly string[];
-  /** Set until routes to other hosts have shown the `uplinks`. */
+  /** Set while the `uplinks` are a guess, because no route to another host has confirmed them yet. */
   readonly areUplinksAssumed?: true;
   /**
    * Other interfaces with an address in the same network. Linux answers ARP for any of its addresses on any interface, so
@@ -80,7 +80,7 @@ export interface LastInterface {
   readonly addresses: readonly Ip[];
   /** The addresses of the other hosts with leases. They may not reach this host by the interface of its default route. */
   readonly peers?: readonly Ip[];
-  /** The last `ifacesToHosts` that was not empty. */
+  /** The interfaces by which the routes to other hosts last left, ignoring times without such routes. */
   readonly uplinks?: readonly string[];
   /** The address of this host at which other members saw it while its interface was missing. */
   readonly seenAt?: Ip;
@@ -114,7 +114,7 @@ export type InterfaceSelectionResult =
   | {
       readonly ok: true;
       readonly selection: InterfaceSelection;
-      /** True if the interface is used only until the last one is back. */
+      /** True if the interface is a stand-in until the previously used one is back. */
       readonly isSubstitute?: true;
     }
   | { readonly ok: false; readonly refusal: UserError };
@@ -193,7 +193,8 @@ function lanCarriers(link: Link, ips: readonly (Ip | null)[], network: Interface
 function routedCarriers(holder: Link, last: LastInterface, network: InterfaceFacts): Carriers | UserError {
   const { links } = network;
   const earlier = last.uplinks ?? [];
-  // An uplink that is moved into a VRF loses its routes, unless they have further next hops.
+  // Check the earlier uplinks for a VRF too: an uplink that is moved into one loses its routes, unless they
+  // have further next hops.
   const routedBy = [network.ifacesToHosts, earlier, network.ifacesToAnywhere].find(
     (names) => names.length > 0,
   );
@@ -366,7 +367,10 @@ function byCluster(criteria: InterfaceCriteria, network: InterfaceFacts): Match 
   return noRoute('This host has no default route, and none of the --peers addresses belongs to it.', network);
 }
 
-/** The interface of the default route, unless the host sends by it from an address on `lo` or a dummy device. */
+/**
+ * The interface of the default route; or `lo` or a dummy device, if that has the address from which the host
+ * sends by this route.
+ */
 function byDefaultRoute(iface: string, family: Family, network: InterfaceFacts): Match {
   const source = family === 4 ? network.defaultSource : null;
   const bySource = source === null ? null : byHeldSource(source, iface, network);

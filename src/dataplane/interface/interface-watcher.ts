@@ -165,7 +165,7 @@ export class InterfaceWatcher {
     this.#chooseAgain();
   }
 
-  /** Sets the addresses of the other hosts with leases, which depend on the address of this one. */
+  /** Sets the addresses of the other hosts with leases. Those hosts rely on this host keeping its address. */
   setPeers(peers: readonly Ip[]): void {
     if (peers.join() === this.#last.peers?.join()) return;
     this.#last = { ...this.#last, peers };
@@ -174,8 +174,9 @@ export class InterfaceWatcher {
   }
 
   /**
-   * Changes to the interface with the address at which other members see this host. It replaces an interface that is
-   * there, and is only a substitute for one that is missing. Does nothing if no other interface has the address.
+   * Switches to the interface with the address at which other members see this host. If the previous
+   * interface still exists, the switch is permanent; otherwise it lasts until that interface is back. Does
+   * nothing if no other interface has the address.
    */
   useAddress(ip: Ip): void {
     const iface = this.#network.addresses.find((address) => address.ip === ip)?.iface;
@@ -215,8 +216,9 @@ export class InterfaceWatcher {
   }
 
   /**
-   * Whether routes decide the choice. Those of a routed host show its uplinks, and `--iface-can-reach` follows those that a
-   * VPN adds after its interface has an address.
+   * Whether route changes can affect the choice. If the host's address is on `lo` or a dummy device, routes
+   * show its uplinks. `--iface-can-reach` depends on routes too, which a VPN may add after its interface has
+   * an address.
    */
   get #followsRoutes(): boolean {
     const isRouted = this.#network.links.some(

@@ -34,7 +34,10 @@ export function usable(
     .sort((a, b) => rank(a) - rank(b));
 }
 
-/** Whether an address is of a kind that usually moves between hosts: static, and secondary or lone. */
+/**
+ * Whether an address looks like a virtual IP that moves between hosts: static, and either secondary or a /32
+ * or /128.
+ */
 export function looksVirtual({ ip, prefixLength, permanent, temporary }: LinkAddress): boolean {
   return permanent && (temporary || prefixLength === ipBits(ipFamily(ip)));
 }

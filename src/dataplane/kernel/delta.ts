@@ -426,8 +426,9 @@ export function wireguardDelta(
 }
 
 /**
- * The endpoint that the same host has under its former key; null if there is none. One with WireGuard's own port on
- * another address is not taken, because the subnet may have gone to another host.
+ * The endpoint that the same host has under its former key; null if there is none. Only an endpoint with a
+ * translated port is reused. With WireGuard's own port, the lease's endpoint is safer, because the subnet may
+ * have gone to another host.
  */
 function formerEndpoint(peer: WireguardPeer, others: Iterable<ActualWireguardPeer>): UdpEndpoint | null {
   for (const { endpoint, allowedIps } of others)

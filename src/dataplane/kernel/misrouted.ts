@@ -87,7 +87,8 @@ function losesPackets(route: ActualRoute, { kind, ip }: Destination, bridges: re
   // Every interface has a route to the link-local IPv6 addresses.
   if (ip.startsWith('fe80:')) return false;
   if (isOurTunnel(iface)) return true;
-  // A container may be a gateway, and a bridge whose own subnet hides something has a problem of its own.
+  // A route via a container may be intended, since a container can be a gateway. The kernel's route for the
+  // bridge's own subnet is reported by another check.
   const hasContainers = isContainerBridge(iface) || bridges.includes(iface);
   return hasContainers && route.via === null && routeOwner(route) !== 'kernel';
 }

@@ -55,8 +55,8 @@ export function networkConflicts(
 }
 
 /**
- * The ranges of the network that this host uses for other things. Empty if flannel has left a device or a route there,
- * because that calls for a takeover and not for a way around it.
+ * The ranges of the network that this host uses for other things. Empty if flannel has left a device or a
+ * route there: the user should then take over flannel's network, not avoid it.
  */
 export function usedRanges(
   network: Cidr,

@@ -70,7 +70,10 @@ export interface ReconcilerOptions {
 
 /** Removes the routes of the program that served the container network before. */
 export interface Takeover {
-  /** True while that program's routes may carry packets. No neighbour or FDB entry is deleted meanwhile. */
+  /**
+   * True while the previous program's routes may still carry packets. No neighbour or FDB entry is deleted
+   * meanwhile.
+   */
   readonly needsEntries: boolean;
   /** Called after each survey. Resolves to true if the takeover has just ended. Throws KernelError. */
   advance(routes: SurveyedRoutes): Promise<boolean>;

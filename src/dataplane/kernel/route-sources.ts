@@ -2,8 +2,8 @@
  * Gives direct routes a preferred source where the host needs one. Peers accept a host's own packets only from the address
  * that it announces, and the kernel may prefer another: a temporary IPv6 address, or the first of two IPv4 addresses. Pure.
  *
- * The kernel deletes an IPv4 route when its source address is removed, even while no agent runs. So such a
- * route has a spare one behind it, without a source. An IPv6 route only loses its source.
+ * The kernel deletes an IPv4 route when its source address is removed, even while no agent runs. So each such
+ * route gets a backup route with a higher metric and no source. An IPv6 route only loses its source.
  */
 import { cached, reuse } from '../../lib/collections/immutable.ts';
 import { cidrContains, cidrOf } from '../../lib/net/cidr.ts';
@@ -41,7 +41,10 @@ export function routesWithSources(
   return routes;
 }
 
-/** Whether the kernel may have refused a route only for the source that it got here. */
+/**
+ * Whether the kernel may have refused a route only because of the source address that `routesWithSources`
+ * added.
+ */
 export function isSourceRefused({ op, code }: OpFailure, { sources = [] }: DesiredState): boolean {
   if (op.kind !== 'route-add' && op.kind !== 'route-replace') return false;
   return code === 'EINVAL' && op.route.src !== null && sources.includes(op.route.src);

@@ -73,7 +73,10 @@ function exempts({ plain, table, mask, iif, to }: ActualRule, network: Cidr): bo
   return takesAllSenders && table === MAIN_TABLE && to !== null && cidrCovers(to, network);
 }
 
-/** Whether a rule drops the packets of containers, or drops chosen packets and was added to come first. */
+/**
+ * Whether a drop rule may be meant for container traffic: it names containers, or it selects some packets and
+ * was added without a priority, which puts it first.
+ */
 function mayBeMeantFor(network: Cidr, rule: ActualRule, foreign: readonly ActualRule[]): boolean {
   const { action, iif, from, to } = rule;
   if (action !== 'drop' || rule.isForVrfs) return false;
@@ -85,7 +88,8 @@ function mayBeMeantFor(network: Cidr, rule: ActualRule, foreign: readonly Actual
   if (to !== null && !cidrsOverlap(to, network)) return false;
   if (iif !== undefined && isContainerBridge(iif)) return true;
   if (from !== undefined && cidrCovers(network, from)) return true;
-  // Tailscale numbers the rule for its own mark close to its next rule, so only the end of the list counts.
+  // For a rule with a mark, only a priority just before the main table's counts as automatic. Tailscale
+  // explicitly numbers such a rule close to its next rule.
   if (rule.mask !== 0) return hasAutomaticPriority(rule, []);
   const isSelective =
     iif !== undefined || from !== undefined || to !== null || rule.hasOtherSelectors === true;

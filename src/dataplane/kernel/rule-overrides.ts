@@ -60,7 +60,8 @@ function remedyFor(ours: Rule, foreign: ActualRule): RuleRemedy {
 }
 
 function contests(routing: Routing): readonly Contest[] {
-  // The rules for the transit tunnel's packets come first, so whatever takes those also takes its replies.
+  // Skip rules with `iif`, which are for the transit tunnel. They precede the rules for its replies, so a
+  // foreign rule that overrides them is found by the replies.
   const ourRules = routing.desired.rules.filter(
     ({ table, iif }) => table !== LOCAL_TABLE && iif === undefined,
   );
@@ -105,7 +106,8 @@ function commonPacket(ours: Rule, foreign: ActualRule, routing: Routing): Routed
       const packet = { ...sender, to, mark: ours.mark };
       if (packet.from !== to && matches(foreign, packet)) return packet;
     }
-  // A table for arriving packets may well lead them to the bridge.
+  // Check arriving packets only against drop rules, because a foreign table may well route them to the bridge
+  // correctly.
   if (foreign.action !== 'drop') return undefined;
   return arrivingPackets(ours, routing).find((packet) => matches(foreign, packet));
 }

@@ -15,9 +15,9 @@ import type { ActualRule, ActualState } from '../../linux/kernel.ts';
 import { isCatchAll, isOurRule, LOCAL_TABLE, MAIN_RULE_PRIORITY } from '../../linux/ownership.ts';
 
 /**
- * The lowest priority of a foreign rule that our rules overtake. They stay behind lower ones, such as
- * Cilium's 9 and 10, unless they need the room. That lets users put a rule first, and ends a race with a
- * program that wants to be first.
+ * The lowest priority of a foreign rule that our rules are placed before. Our rules stay behind lower
+ * priorities, such as Cilium's 9 and 10, unless they need those numbers themselves. That lets users put a
+ * rule first, and ends a race with a program that wants to be first.
  */
 export const OVERTAKEN_PRIORITY_MIN = 13;
 
@@ -106,9 +106,11 @@ function freePriorityBefore(limit: number, foreign: readonly ActualRule[]): numb
 /** Whether a foreign rule could divert the packets of our rule. */
 function isRival(other: ActualRule, ours: Rule, { local, hostAddresses }: HostRules): boolean {
   if (other.table === LOCAL_TABLE) return false;
-  // Before the local rule, even a lookup in our own table takes the packets for the host's addresses.
+  // A rule that precedes "lookup local" diverts packets for the host's own addresses even if it uses our
+  // table, so only a later one is harmless.
   if (other.table === ours.table && other.priority > local) return false;
-  // Where the VRFs' rule leads the list, rules without a priority follow it only while no rule of tsflannel precedes it.
+  // Stay behind the VRFs' rule if it is first. Otherwise the kernel would put new rules without a priority
+  // before it.
   if (other.isForVrfs && other.priority < local) return false;
   return other.isInverted === true || selectorsOverlap(other, ours, hostAddresses);
 }

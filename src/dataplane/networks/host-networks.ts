@@ -1,6 +1,7 @@
 /**
- * The state of each named network on this host. A network is first placed (it gets a slice, and its range is checked for
- * conflicts), then isolated by the firewall. Only after that does it get routes to peers, and may its bridge be created.
+ * The state of each named network on this host. A network is first placed (this host gets its slice of the
+ * range, and its range is checked for conflicts), then isolated by the firewall. Only after that does it get
+ * routes to peers, and may its bridge be created.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../api/problems/catalogue.ts';

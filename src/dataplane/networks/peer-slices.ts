@@ -1,9 +1,12 @@
-/** The slices of named networks that peers hold. A slice is reached by the same path as its holder's IPv4 subnet. Pure. */
+/**
+ * The slices (per-host subnets) of named networks that peers hold. A slice is reached by the same path as its
+ * holder's IPv4 subnet. Pure.
+ */
 import { type LeaseSide, type LeaseSnapshot, leaseSide } from '../../cluster/state/leases/lease.ts';
 import { sliceOf } from '../../cluster/state/networks/named-network.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 
-/** A peer that holds a slice of each named network that is large enough. */
+/** A peer and its slot, the number of its slice in each named network that is large enough. */
 export interface Holder {
   readonly side: LeaseSide;
   readonly slot: number;

@@ -1,4 +1,7 @@
-/** Decides which named networks a host takes part in, and with which slice. Pure. */
+/**
+ * Decides which named networks a host takes part in, and with which slice (its subnet of the network's
+ * range). Pure.
+ */
 
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import {
@@ -85,7 +88,10 @@ export function placeNetworks(
   });
 }
 
-/** Whether this host takes part. A conflict that appears after the bridge does not end that: containers may rely on it. */
+/**
+ * Whether this host takes part in a network. A conflict that appears once the bridge exists does not end
+ * that, because containers may rely on the network.
+ */
 export function isPlaced(placement: Placement): placement is Placement & PlacedNetwork {
   const { slice, conflicts, hasBridge } = placement;
   return slice !== null && (conflicts.length === 0 || hasBridge);

@@ -1,7 +1,8 @@
 /**
  * Agent probes verify the paths on which pings get no reply. They are UDP packets with the addresses and the
- * route of a ping. The main table hands them to the agent after the source check, and before the host's own
- * firewall sees them: its input rules say nothing about the forwarded packets of containers.
+ * route of a ping. tsflannel's main nftables table hands them to the agent after the source check, and before
+ * the host's own firewall sees them. That firewall's input rules do not apply to containers' forwarded
+ * packets, so they must not decide whether a path works.
  *
  * This class sends them, replies to those of peers, and passes replies on.
  */

@@ -20,7 +20,10 @@ export function lacksLocalProof({ subnet, attributes }: Lease, localAddresses: L
   return attributes.behindNat === true && (subnet === null || !localAddresses.has(subnet));
 }
 
-/** The local addresses that our routes in the kernel use as next hops. An agent made those routes after a proof. */
+/**
+ * The local addresses that our routes in the kernel use as next hops. They count as verified, because an
+ * agent adds such a route only after the peer has proved its key there.
+ */
 export function routedLocalAddresses(
   peers: readonly Lease[],
   routes: readonly ActualRoute[],

@@ -91,7 +91,7 @@ export interface SelectedPath {
   readonly isProvisional?: boolean;
 }
 
-/** The peers that are not simply reached at their public addresses. */
+/** How peers are reached other than at their public addresses: at a local address, or through a relay. */
 export interface Reach {
   readonly localAddresses: LocalAddresses;
   /** The relay that the tunnel to a peer leads through. */
@@ -169,7 +169,10 @@ function tunnelPath({ config, tunnel, linkMtu, peer, side, lookup, reach }: Path
   return { kind, possible: true, mtu: relay ? relayedMtu(mtu, relay, side) : mtu, ...endpoint };
 }
 
-/** The longest packet that, padded and encrypted, fits through legs of this MTU. Longer ones pass in fragments. */
+/**
+ * The longest packet that, padded and encrypted, fits through the tunnels to and from a relay, whose MTU is
+ * `legMtu`. Longer packets pass in fragments.
+ */
 function relayedMtu(legMtu: number, relay: Lease, { family }: LeaseSide): number {
   const room = legMtu - relayOverhead(relay);
   return Math.max(room - (room % WIREGUARD_PADDING), family === 6 ? Math.min(legMtu, IPV6_MTU_MIN) : 0);
