@@ -42,8 +42,8 @@ const FULL_CACHE = `${CACHE_DIRECTORY}/${process.version}-${v8.cachedDataVersion
  */
 const LAZY_CACHE = `${FULL_CACHE}-lazy`;
 /**
- * The commands that run the agent, and so use the full cache. Another argument that equals one of them only costs
- * time.
+ * The commands that run the agent, and so use the full cache. They are matched in any argument, because a false match
+ * only costs time.
  */
 const AGENT_COMMANDS = ['init', 'join', 'agent'];
 const CHECKSUM_BYTES = 4;

@@ -49,7 +49,7 @@ import { Socket } from './syscalls/socket.ts';
 import { isShuttingDown } from './systemd/system-state.ts';
 import { removeAllFilters } from './tc-filters.ts';
 
-/** The public members of a class, which another class can have too. */
+/** The public members of a class, so that a simulation can stand in for it. */
 type Public<T> = Pick<T, keyof T>;
 
 export type HostKernel = Public<NetlinkKernel>;

@@ -1,7 +1,7 @@
 /**
- * Adds and removes tsflannel's tc filters. They have the last priority, so every foreign filter sees a packet first. They
- * outlive the process, so the kernel holds all that is needed to remove them: their name, and in their handle whether
- * tsflannel also added the `clsact` qdisc.
+ * Adds and removes tsflannel's tc filters. They have the last priority, so every foreign filter sees a packet first.
+ * Filters outlive the process, so each one carries what is needed to remove it: its name identifies it, and its handle
+ * tells whether tsflannel also added the `clsact` qdisc.
  */
 
 import { KernelError } from './kernel.ts';

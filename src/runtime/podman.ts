@@ -84,8 +84,8 @@ function parseBackend(info: unknown): string {
 }
 
 /**
- * Creates the shared network as a file. The API refuses a subnet in which the host has an address, and the tunnel device
- * has the first one.
+ * Creates the network `tsflannel` by writing Podman's file for it. The API refuses a subnet in which the host has an
+ * address, and the tunnel device has the subnet's first address.
  */
 async function writeNetwork(client: EngineClient, network: PodmanNetwork): Promise<void> {
   const path = join(NETWORKS_DIRECTORY, `${NETWORK_NAME}.json`);

@@ -1,7 +1,7 @@
 /**
- * The sysctls that containers need to reach other hosts: forwarding, a reverse path filter that is not strict (a path may
- * change on one host first), and marks that are copied from an IPv6 probe to its reply. Computes the changes, and restores the
- * old values later, unless another program has set another value since.
+ * The sysctls that containers need to reach other hosts: forwarding, a loose reverse path filter (two hosts may briefly
+ * use different paths to each other), and copying the firewall mark of an IPv6 probe to its reply. Computes the
+ * changes, and restores the old values later, unless another program has set another value since.
  */
 import { readFileSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
@@ -17,7 +17,7 @@ export const BRIDGE_FILTER: Readonly<Record<Family, string>> = {
   4: 'net/bridge/bridge-nf-call-iptables',
   6: 'net/bridge/bridge-nf-call-ip6tables',
 };
-/** The sysctl with the kernel's boot id, which shows whether found.json predates the last boot. Never written. */
+/** The kernel's boot id, which shows whether the saved sysctl values (found.json) predate the last boot. Never written. */
 export const BOOT_ID = 'kernel/random/boot_id';
 /** Matches the sysctls that we may restore. found.json, which keeps their old values, may name no others. */
 export const SYSCTL_KEY: RegExp =
@@ -27,8 +27,8 @@ export const SYSCTL_KEY: RegExp =
 export const RETIRED_SYSCTL: RegExp = /^net\/ipv4\/(fwmark_reflect|.*\/src_valid_mark)$/;
 
 /**
- * The least limits of the machine's neighbour table with named networks. With proxy ARP each container has an entry for
- * every remote address that it talks to, and the default limit is 1,024 for all namespaces together.
+ * The minimum limits of the neighbour table on a host with named networks. With proxy ARP each container has an entry
+ * for every remote address that it talks to, and the default limit is 1,024 for all namespaces together.
  */
 export const NEIGHBOUR_LIMITS: Readonly<Record<string, string>> = {
   'net/ipv4/neigh/default/gc_thresh3': '32768',
@@ -62,7 +62,7 @@ interface SysctlNeeds {
   readonly uplinks: readonly string[];
   /** The tunnel devices, which must not accept router advertisements. */
   readonly devices: readonly string[];
-  /** True if hosts probe their paths. The reply to an IPv6 probe needs the probe's mark. */
+  /** True if hosts probe their paths. The reply to an IPv6 probe must inherit the probe's firewall mark. */
   readonly hasProbes: boolean;
   /** True if containers reach other hosts by proxy ARP. */
   readonly proxiesArp?: boolean;

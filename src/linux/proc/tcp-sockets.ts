@@ -14,7 +14,7 @@ const OPEN_STATES: readonly string[] = ['01', '04', '05', '08', '09', '0B'];
 /** The addresses on which a socket accepts every connection of a family. */
 const WILDCARDS = { 4: [toIp('0.0.0.0'), toIp('::')], 6: [toIp('::')] } as const;
 
-/** The TCP sockets of one network namespace. They keep the kernel's notation, because few are ever looked up. */
+/** The TCP sockets of one network namespace. Addresses stay unparsed, in /proc's notation, because few are looked up. */
 export class TcpSockets {
   readonly #listeners = new Set<string>();
   readonly #connections = new Set<string>();

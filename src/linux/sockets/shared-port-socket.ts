@@ -24,7 +24,7 @@ export interface SharedPortOptions {
   /** The first four bytes and the length of every payload. */
   readonly magic: number;
   readonly payloadBytes: number;
-  /** Called when something may have arrived. No further call comes for datagrams that are left unread. */
+  /** Called when a datagram may have arrived. Datagrams that are left unread cause no further call. */
   readonly onReadable: () => void;
 }
 

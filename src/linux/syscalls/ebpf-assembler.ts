@@ -31,7 +31,7 @@ const FROM_REGISTER = 0x08;
 const MEMORY = 0x60;
 /** The source register that marks a wide constant as the file descriptor of a map (BPF_PSEUDO_MAP_FD). */
 const MAP_FD: Register = 'r1';
-/** The same for the address of the map's only value (BPF_PSEUDO_MAP_VALUE). */
+/** The source register that asks for the address of the map's only value instead (BPF_PSEUDO_MAP_VALUE). */
 const MAP_VALUE: Register = 'r2';
 const SIZES = { u8: 0x10, u16: 0x08, u32: 0x00, u64: 0x18 };
 const OPERATIONS = {

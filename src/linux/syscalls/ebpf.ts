@@ -1,6 +1,6 @@
 /**
- * Creates eBPF maps, loads programs and attaches them, through bpf(2) of Linux 5.10 or later. Nothing is pinned: each
- * object lives as long as its file descriptor, so the kernel removes it once the process and systemd's store are gone.
+ * Creates eBPF maps, loads programs and attaches them, through bpf(2) of Linux 5.10 or later. Nothing is pinned: an
+ * object lives only while this process or systemd's file descriptor store holds its descriptor.
  */
 import { close as closeFile, readFileSync } from 'node:fs';
 import { constants } from 'node:os';
@@ -206,7 +206,8 @@ export class BpfMap extends Descriptor {
         if (encodedCommand(SYS_BPF, MAP_LOOKUP, attributes, byteLength) === 0) return true;
         if (errno() === constants.errno.ENOENT) return false;
       }
-      // Reports the error. This reference also keeps both buffers alive.
+      // Repeat the failed call through `lookup`, which throws the error. Naming both buffers here also keeps them
+      // alive.
       return this.lookup(key, value);
     };
   }

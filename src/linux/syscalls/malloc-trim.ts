@@ -1,6 +1,7 @@
 /**
- * Has glibc return freed memory to the kernel. Otherwise the process keeps the peak of each thread's arena, such as what
- * filling the compile cache took. Unlike MALLOC_ variables, these calls serve every launcher, and no tool inherits them.
+ * Has glibc return freed memory to the kernel. Otherwise each thread's arena stays at its peak size, such as after
+ * filling the compile cache. Calls are used instead of MALLOC_ environment variables, because they work however the
+ * agent is started, and child processes do not inherit them.
  */
 import { glibcMalloc, type Malloc } from './libc.ts';
 
@@ -15,7 +16,8 @@ const TRIM_EVERY_MS = 10_000;
  */
 export function startTrimming(malloc: Malloc | null = glibcMalloc()): void {
   if (malloc === null) return;
-  // `malloc_trim` releases the gaps in all arenas, but the end only of the main thread's.
+  // `malloc_trim` releases the gaps in all arenas, but the free end of the main arena only. The threshold covers the
+  // others.
   malloc.mallopt(M_TRIM_THRESHOLD, KEPT_BYTES);
   setInterval(() => malloc.trim(0), TRIM_EVERY_MS).unref();
 }

@@ -1,6 +1,6 @@
 /**
- * Creates a Unix socket that only its owner can ever connect to. A chmod after `listen` would leave it open for a
- * moment, and the umask holds for all threads. But Linux gives the file the mode that the socket had before `bind`.
+ * Creates a Unix socket that only its owner can ever connect to. The mode is set before `bind`, and Linux copies it to
+ * the file. A chmod after `listen` would leave the socket open for a moment, and a umask would affect all threads.
  */
 import { fchmodSync } from 'node:fs';
 import { getSystemErrorName } from 'node:util';

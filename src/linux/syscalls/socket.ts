@@ -24,7 +24,7 @@ const senderLength = new Uint32Array(1);
 export class Socket {
   #fd: number;
   #watch: Disposable | null = null;
-  /** The destination of the last `sendTo`, which is mostly that of the next. */
+  /** Caches the encoded destination of the last `sendTo`, because the next call usually has the same one. */
   #destination: { readonly to: Ip; readonly interfaceIndex: number; readonly address: Buffer } | null = null;
 
   /** Takes over an open socket. */

@@ -14,7 +14,7 @@ export class DescriptorStore {
   onChange: (() => void) | null = null;
   readonly #socket: string | undefined;
   readonly #names = new Set<string>();
-  /** The descriptors that could not even be sent. */
+  /** The names of the descriptors that could not be sent to systemd. */
   readonly #unsent = new Set<string>();
   /** The inherited descriptors that nobody has taken yet. */
   readonly #untaken = new Map<string, number>();
@@ -71,8 +71,8 @@ export class DescriptorStore {
   }
 
   /**
-   * Removes all descriptors, or the inherited ones that nobody has taken. The latter happens when the agent
-   * is ready, so every part has to take its descriptors before that.
+   * Removes all descriptors, or only the inherited ones that nobody has taken. Untaken ones are removed when the agent
+   * becomes ready, so every part of the agent has to take its descriptors before then.
    */
   clear(which: 'untaken' | 'all'): void {
     for (const name of (which === 'all' ? this.#names : this.#untaken).keys()) this.remove(name);

@@ -2,8 +2,9 @@
  * Has systemd restart an agent whose event loop has frozen. The keep-alives come from a plain timer, and never
  * depend on the disk or on other hosts, whose faults a restart would not fix.
  *
- * The unit has AGENT_WATCHDOG_SEC instead of WatchdogSec, and the agent turns the watchdog on. So an older agent,
- * which sends no keep-alives, runs under a newer unit, and an older unit never dumps a core with keys in it.
+ * The unit has AGENT_WATCHDOG_SEC instead of WatchdogSec, and the agent turns the watchdog on. So a newer unit does not
+ * kill an older agent, which sends no keep-alives. Under an older unit the watchdog stays off, so its abort cannot dump
+ * a core with keys in it.
  */
 import { notifySystemd } from './sd-notify.ts';
 
@@ -28,7 +29,7 @@ export function startWatchdog(environment: NodeJS.ProcessEnv, onError: (error: u
   let hasFailed = false;
   const keepAlive = (): void => {
     try {
-      // A stalled systemd must not block the agent. Any message may be lost, so each has the limit.
+      // Do not wait: a stalled systemd must not block the agent. Any message may be lost, so each repeats the timeout.
       notifySystemd(`WATCHDOG_USEC=${limitMs * 1_000}\nWATCHDOG=1`, NOTIFY_SOCKET, { waits: false });
     } catch (error) {
       if (!hasFailed) onError(error);

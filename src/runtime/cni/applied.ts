@@ -1,6 +1,7 @@
 /**
- * What `docker-opts --format cni --apply` leaves on a host: a record in the data directory that tells the agent to keep the
- * configuration, and a drop-in that lets the hardened service write the runtime's folder, and starts it before the runtime.
+ * What `docker-opts --format cni --apply` leaves on a host: a record (cni.json) that tells the agent to maintain the
+ * CNI configuration, and a systemd drop-in that lets the hardened agent write the runtime's folder and start before the
+ * runtime.
  */
 import { readFile, rm, rmdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
@@ -46,8 +47,9 @@ export class AppliedCni {
   }
 
   /**
-   * The settings of the CNI configuration that the agent is to keep; null if there is none. A starting agent rebuilds a record
-   * that was lost with the data directory. Later, removing the record turns the configuration off.
+   * The settings of the CNI configuration that the agent is to maintain; null if there is none. The first call rebuilds
+   * a record that was lost with the data directory. In later calls, a missing record means that maintenance is turned
+   * off.
    */
   async readSettings(): Promise<CniSettings | null> {
     let record = await this.record.read();
@@ -117,7 +119,10 @@ ReadWritePaths=-${directory}
     await this.setWritable(directory).catch(() => undefined);
   }
 
-  /** Copies the plugins that other programs have chained into the record, from which a deleted file is restored. */
+  /**
+   * Copies into the record the plugins that other programs have chained, so that a deleted configuration gets them
+   * back.
+   */
   async #saveNetwork(record: CniRecord): Promise<CniRecord> {
     const file = readCniFile(this.#root, this.settingsOf(record).path);
     const network = record.network ?? file.network;
@@ -132,7 +137,7 @@ ReadWritePaths=-${directory}
     return (await this.record.read().catch(() => null)) ?? (await this.#findByFile());
   }
 
-  /** Looks for the kept file in the folder that the drop-in names, and in the usual folders. */
+  /** Rebuilds the record by looking for the agent's CNI configuration in the drop-in's folder and in the usual folders. */
   async #findByFile(): Promise<CniRecord | null> {
     const dropIn = await this.#readDropIn();
     const named = dropIn.match(/(?<=^ReadWritePaths=-).+/gm) ?? [];

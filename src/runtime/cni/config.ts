@@ -56,7 +56,7 @@ export const cniNetwork = openObject({
 });
 export type CniNetwork = Parsed<typeof cniNetwork>;
 
-/** The key `tsflannel` of a file that the agent keeps. Runtimes ignore it. */
+/** The key `tsflannel`, which marks a configuration file as maintained by the agent. Runtimes ignore it. */
 const cniMark = openObject({
   runDir: string,
   /** The types of the plugins that flannel's configuration had at the last write. */
@@ -72,7 +72,7 @@ export interface CniLease {
   readonly mtu: number;
   /** Whether the plugin masquerades, because the agent does not. */
   readonly ipMasq: boolean;
-  /** An empty file without which no pod may start. */
+  /** The path of an empty file. No pod can start while that file is missing. */
   readonly requiredFile?: string;
   /** True if iptables is installed but has no kernel modules. The plugins would choose it, and fail. */
   readonly needsNftables?: boolean;

@@ -24,7 +24,7 @@ export function existingNetwork(
     .flatMap(({ network }) => network ?? []);
   const [mostUsed] = namesInUse;
   if (mostUsed === undefined) return networks[0] ?? null;
-  // A network with a `dataDir` files its addresses elsewhere.
+  // A network with a `dataDir` stores its addresses elsewhere, so `namesInUse` cannot rule it out.
   const mayBeInUse = ({ name, options }: CniNetwork): boolean =>
     namesInUse.includes(name) || options.ipam?.dataDir !== undefined;
   return networks.find(mayBeInUse) ?? defaultNetwork(mostUsed);
@@ -36,8 +36,9 @@ export function withChainedPlugins(network: CniNetwork, file: CniFile): CniNetwo
 }
 
 /**
- * Applies later edits of flannel's configuration, `replaced`, to `network`. The mark in `file` says which plugins came from
- * flannel, so plugins that other installers have added to `file` stay, and plugins that they have removed do not return.
+ * Applies later edits of flannel's configuration, `replaced`, to `network`. `file.mark.inherited` lists the plugins
+ * that came from flannel, so plugins that other installers have added to `file` stay, and plugins that they have
+ * removed do not return.
  */
 export function withEditsOf(replaced: CniFile | undefined, network: CniNetwork, file: CniFile): CniNetwork {
   const template = replaced?.network;
@@ -56,7 +57,7 @@ export function keptMtu(mtu: number, replaced: CniFile | undefined): number {
   return Number.isInteger(chosen) && chosen >= MTU_MIN ? Math.min(mtu, chosen) : mtu;
 }
 
-/** Names the settings of an existing network that the kept configuration replaces. */
+/** Names the settings of an existing network that are lost when the agent's configuration replaces it. */
 export function droppedSettings(
   network: CniNetwork,
   { subnets, networks = [], mtu }: Omit<CniLease, 'ipMasq'>,

@@ -1,6 +1,7 @@
 /**
- * The CNI configuration that the agent keeps. It is a regular file, which other installers may read and edit, and a mark in it
- * tells it from a printed copy. Version 0.7.0 had a link into the run directory instead, which the first write replaces.
+ * The "kept file": the CNI configuration that the agent maintains. It is a regular file, which other installers may
+ * read and edit. Its key `tsflannel` (the mark) tells it from a copy that the user has saved from `docker-opts`.
+ * Version 0.7.0 had a link into the run directory instead, which the first write replaces.
  */
 import { existsSync } from 'node:fs';
 import { readlink, rm } from 'node:fs/promises';
@@ -22,13 +23,16 @@ export interface CniSettings {
   readonly path: string;
   /** Identifies the agent that keeps the file. */
   readonly runDir: string;
-  /** The network to configure. If left out, the network that the file's folder has for this host's subnet is continued. */
+  /**
+   * The network to configure. If left out, the agent reuses the network that the folder already has for this host's
+   * subnet.
+   */
   readonly network?: CniNetwork;
   /** flannel's configuration, whose options, plugins and lower MTU the file follows. */
   readonly replaced?: CniFile;
-  /** The name of the network if there is none to continue. */
+  /** The name of the network if there is no existing one to reuse. */
   readonly defaultName?: string;
-  /** True if pods keep their addresses outside the cluster. */
+  /** True if pods' packets to addresses outside the cluster are not masqueraded. */
   readonly isRouted?: boolean;
 }
 
@@ -79,7 +83,7 @@ export async function withdrawKeptFile(root: string, settings: CniSettings): Pro
   if (!(await hasKeptFile(root, settings))) return;
   await rm(readyFile(root, settings), { force: true });
   const network = readCniFile(root, settings.path).network ?? settings.network;
-  // A link without a target starts no pod either.
+  // No network is known if the file is a dangling link of version 0.7.0. No pod starts from that, so it can stay.
   if (network !== undefined) await writeKeptFile(root, settings, NO_LEASE, network);
 }
 

@@ -25,7 +25,7 @@ export function isMultus({ type }: CniFile): boolean {
   return type.startsWith('multus');
 }
 
-/** Names the files that a runtime prefers to the configuration at `path`, or else another network that it hides. */
+/** Reports the files that a runtime prefers to the one at `path`, or else another provider's network that `path` hides. */
 export function shadowProblems(files: readonly CniFile[], path: string): readonly Problem[] {
   // Nomad chooses a configuration by the network's name.
   if (dirname(path) === NOMAD_DIRECTORY) return [];
@@ -39,7 +39,7 @@ export function shadowProblems(files: readonly CniFile[], path: string): readonl
   return next && plugin ? [problem('cni-plugin-displaced', { path, other: next.path, plugin })] : [];
 }
 
-/** Compares a copy of the printed configuration with what would be printed now. */
+/** Compares a saved output of `docker-opts --format cni` with what the command would print now. */
 export function outdatedProblems({ path, network }: CniFile, lease: CniLease): readonly Problem[] {
   const faults = network === null ? ['is not a valid configuration'] : faultsOf(network, lease);
   if (faults.length === 0) return [];

@@ -106,8 +106,8 @@ export class ContainerInspector {
   }
 
   /**
-   * Inspects all containers, and waits until each has responded or is stuck. A new agent needs that: it knows nothing of a
-   * running container whose inspection is late, and would cut it off.
+   * Inspects all containers, and waits until each has responded or is stuck. The first round has to wait: it has no
+   * earlier result for a running container whose inspection is late, so the agent would cut that container off.
    */
   async #askAll(containers: readonly ListedContainer[]): Promise<void> {
     const responses: Promise<void>[] = [];

@@ -1,4 +1,4 @@
-/** The facts about a container that are only shown. One that cannot be read is left out, and harms nothing. Pure. */
+/** The facts about a container that are mainly for display. A field that cannot be parsed is left out. Pure. */
 
 import {
   CONTAINER_HEALTHS,

@@ -82,8 +82,8 @@ export class ContainerTracker {
   }
 
   /**
-   * Records the signals that a container gets. No read shows them, so they are all that matters of an event before the
-   * first read.
+   * Records the signals that Docker sends to a container. Unlike other changes, signals show in neither the list nor an
+   * inspection, so this must also be called for events from before the first read.
    */
   noteSignals({ action, actor, signal }: EngineEvent): void {
     if (END_OF_RUN.includes(action)) this.#signals.delete(actor);
@@ -112,7 +112,8 @@ export class ContainerTracker {
     },
     inspectsPublishers = false,
   ): Promise<readonly UnreadableObject[]> {
-    // A container that has stopped since keeps its names, and tells how it has ended.
+    // Containers that were inspected before stay inspected after they stop, to keep their names and learn how they
+    // ended.
     const known = this.containers.flatMap(({ id, details }) => (details === null ? [] : id));
     const publishers = inspectsPublishers ? list.containers.filter(({ summary }) => summary?.isExposed) : [];
     const wanted = new Set([
@@ -164,10 +165,10 @@ export class ContainerTracker {
     const known = this.#byId.get(listed.id);
     if (known === undefined) {
       const container = { ...listed, details: null };
-      // Without its details, a new container would count as healthy.
+      // Treat a new container as stopped until it is inspected. Without its details it would count as healthy.
       return this.#hasRead ? changed(container, { hasStopped: true, leftNetworks: new Set() }) : container;
     }
-    // Discovery would wait for its labels.
+    // Drop details that were read without labels. Otherwise the discovery API would wait for this container's labels.
     const lacksLabels = this.#inspector.keepsLabels && known.details?.labels === undefined;
     return lacksLabels ? { ...known, details: null } : known;
   }

@@ -18,7 +18,7 @@ export interface ListedContainer {
   readonly state: 'running' | 'paused' | 'stopped';
   /** Set from its stop signal until it has ended. */
   readonly isStopping?: true;
-  /** Only the labels of Docker and of tsflannel, and similar ones. */
+  /** Only the labels of Docker and of tsflannel, and those that may be misspellings of tsflannel's. */
   readonly labels: Readonly<Record<string, string>>;
   /** The distinct first components of all its label keys, in lower case, such as `traefik`. */
   readonly labelPrefixes: readonly string[];
@@ -104,7 +104,8 @@ export function parseContainer(value: unknown): ListedContainer {
     ...status,
     // Podman 6 gives a stopping container the state `running`.
     ...(optionalField(fields, 'Status', word)?.startsWith('Stopping') && { isStopping: true }),
-    // A list that is too long to keep counts as empty, and not as missing, which would grant more.
+    // An allow-from label that `containerLabels` drops as too long becomes empty. A missing label would allow more
+    // clients.
     labels: { ...(ALLOW_FROM_LABEL in labels && { [ALLOW_FROM_LABEL]: '' }), ...containerLabels(labels) },
     labelPrefixes: prefixesOf(Object.keys(labels)),
     networkOwner: parseNetworkOwner(section(fields, 'HostConfig')),

@@ -30,7 +30,7 @@ export function suspectAttachments(
   links: Interfaces['links'],
 ): readonly Attachment[] {
   const veths = links.filter(({ kind }) => kind === 'veth');
-  // The port of a build or of another program can make up for a missing one in the count.
+  // Also look for a detached or down veth: an extra port, such as a build's, can hide a missing one from the count.
   const hasLooseVeth = veths.some(({ name, up, master }) => name.startsWith('veth') && (!up || !master));
   const endpoints = containers.flatMap(({ id, name, state, isStopping, details, endpoints }) => {
     if (state === 'stopped' || isStopping || !details?.pid) return [];
@@ -43,7 +43,7 @@ export function suspectAttachments(
   return networks.flatMap(({ id, name, device }) => {
     const bridge = links.find((link) => link.name === device);
     const isBridgeDeleted = bridge === undefined;
-    // A deleted bridge leaves its ports behind, unlike one in another network namespace.
+    // Without a loose veth, a missing bridge was not deleted, but is in another network namespace.
     if (device === null || (isBridgeDeleted && !hasLooseVeth)) return [];
 
     const expected = byNetwork.get(id) ?? byNetwork.get(name) ?? [];
@@ -75,7 +75,8 @@ export function detachedProblems(
 ): readonly Problem[] {
   if (detached.length === 0) return [];
 
-  // A restart creates a new network namespace, and the containers that share the old one would stay in it.
+  // Also list the containers that share a detached one's network namespace: restarting the owner leaves them in the old
+  // one.
   const ids = new Set(detached.map(({ id }) => id));
   const sharers = all.filter(({ state, networkOwner }) => state !== 'stopped' && ids.has(networkOwner ?? ''));
   const owners = [...new Set(detached.map(({ name }) => name))].sort();

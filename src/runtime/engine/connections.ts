@@ -1,6 +1,6 @@
 /**
- * The connections to an engine's socket. They are never opened blindly: systemd listens at the socket of a stopped Docker,
- * and starts it again for anybody who connects.
+ * The connections to a container engine's socket. A new one is opened only while the engine is known to run: systemd
+ * listens at the socket of a stopped Docker, and starts it again for anybody who connects.
  */
 import { setMaxListeners } from 'node:events';
 import { Agent } from 'node:http';

@@ -62,8 +62,9 @@ export class EngineClient implements Disposable {
   #apiMinor = 0;
 
   /**
-   * Connects to the engine and waits for its answer, however long. The signal ends the client. While `isRunning` holds,
-   * a late request does not hold up the others. Throws EngineError.
+   * Connects to the engine and waits for its response without a timeout. The signal ends the client. While `isRunning`
+   * returns true, further connections are opened so that a slow request does not hold up the others. Throws
+   * EngineError.
    */
   static async connect(
     socketPath: string,
@@ -122,8 +123,9 @@ export class EngineClient implements Disposable {
   }
 
   /**
-   * Gets the bytes at a path, over a connection of its own, which can be closed in the middle of a response. That would start
-   * an engine which systemd has stopped, so call it only just after a response. Throws EngineError.
+   * Gets the bytes at a path, over a connection of its own, which can be closed in the middle of a response. Connecting
+   * would start an engine that systemd has stopped, so call this only just after another request has succeeded. Throws
+   * EngineError.
    */
   async download(path: string, bytesMax: number, signal: AbortSignal): Promise<Buffer> {
     const message = request({

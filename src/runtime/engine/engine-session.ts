@@ -25,7 +25,7 @@ interface EngineSessionOptions {
   readonly inspectsPublishers: () => boolean;
   /** Whether the host has another runtime by now. */
   readonly isReplaced: () => boolean;
-  /** Awaits a read, and reports it if it fails or is late. */
+  /** Awaits a read of the engine's state, and reports a failure or delay. */
   readonly supervise: (read: Promise<void>, signal: AbortSignal) => Promise<void>;
   readonly onConnect: (info: EngineInfo) => void;
   readonly onEvent: (event: EngineEvent) => void;
@@ -38,7 +38,7 @@ export const STOP_LIMIT_MS = 120_000;
 /** The intervals of the checks for changes that have no event. */
 const FILES_POLL_MS = 500;
 const STOPS_POLL_MS = 1_000;
-/** How far back events are requested, to learn of stops that began before this agent. Docker keeps 256. */
+/** How far back events are requested, to learn of stop signals sent before this agent started. Docker keeps 256 events. */
 const REPLAY_MS = 3_600_000;
 /** The pause after an event, so that a burst, such as the four events of one container, causes one read. */
 const SETTLE_MS = 100;
@@ -155,7 +155,7 @@ export class EngineSession implements AsyncDisposable {
   }
 
   #noteEvent(event: EngineEvent | undefined): void {
-    // After the first read, an earlier time means that the clock went backwards.
+    // Only events before the first read count as replayed. Later, an old timestamp means that the clock went backwards.
     const isReplayed = this.#state === null && event?.atMs !== undefined && event.atMs < this.#beganAtMs;
     if (isReplayed) {
       this.#tracker.noteSignals(event);
@@ -206,7 +206,7 @@ export class EngineSession implements AsyncDisposable {
     const uninspected = await this.#tracker.finishRead(listed, this.#options.inspectsPublishers());
     const unreadable = [...listed.unreadable, ...uninspected];
     const { stuck, isCurrent } = this.#tracker;
-    // No event tells when a late container begins to count as stuck.
+    // Read again soon: no event tells when a slow inspection has taken long enough to count as stuck.
     if (!isCurrent) this.#reader.wake(READ_GAP_MS_MIN);
     const state = {
       ...info,

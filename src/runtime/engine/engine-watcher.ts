@@ -65,7 +65,7 @@ export class EngineWatcher implements AsyncDisposable {
   #known: EngineStart | null = null;
   #mark: { readonly lastStart: EngineStart | null; hasStartedSince: boolean } | null = null;
   #reconnectAtMs = Number.POSITIVE_INFINITY;
-  /** When the connection to the known start ended, or was found to be impossible. */
+  /** When the connection to the engine in `#known` ended, or was found to be impossible. */
   #leftAtMs = Number.POSITIVE_INFINITY;
   #connectedRuntime: Runtime | null = null;
   #state: EngineState | null = null;
@@ -131,7 +131,7 @@ export class EngineWatcher implements AsyncDisposable {
     if (isBehind && this.#failure === null) await this.refresh();
   }
 
-  /** Marks the present moment. Only the latest mark is kept up to date. */
+  /** Returns an object that tells whether the engine starts after this call. Only the latest such object is updated. */
   async markStart(): Promise<StartMark> {
     this.#mark = { lastStart: await lastStart(this.#options.socket()), hasStartedSince: false };
     return this.#mark;
@@ -144,7 +144,7 @@ export class EngineWatcher implements AsyncDisposable {
   /** Looks for a newly started engine, and follows it until it ends. */
   async #poll(signal: AbortSignal): Promise<void> {
     const socket = this.#options.socket();
-    // The mark is read first, because the start that is found must be newer than the mark.
+    // Take `#mark` before looking at the engine. A mark set meanwhile would be compared with an older start.
     const mark = this.#mark;
     const found = await lastStart(socket);
     if (mark !== null && found !== null) mark.hasStartedSince ||= isAnotherStart(found, mark.lastStart);

@@ -31,7 +31,8 @@ export class Backoff {
   record(action: 'create' | 'remove', failure: Problem | null, nowMs: number): void {
     if (this.isCalm(nowMs)) this.#repairs = 0;
     const hasRemoved = action === 'remove' && failure === null;
-    // A removal and the creation that follows are one repair, so the network exists during the pause.
+    // A removal and the creation that follows count as one repair, so that no pause leaves the host without the
+    // network.
     const isHalfDone = hasRemoved && !this.#hasRemoved;
     if (!isHalfDone) this.#repairs++;
     const excess = this.#repairs - IMMEDIATE_REPAIRS;

@@ -35,7 +35,10 @@ export function bridgeOptions(settings: BridgeSettings): Readonly<Record<string,
   return { ...Object.fromEntries(DEFAULTS.map(([key, value]) => [key, value])), ...ownOptions(settings) };
 }
 
-/** Whether a network works with these settings. A network of an earlier release may lack the options that repeat a default. */
+/**
+ * Whether a network works with these settings. Options that only restate Docker's defaults may be missing: earlier
+ * releases omitted them.
+ */
 export function hasSettings(network: Pick<EngineNetwork, 'options'>, settings: BridgeSettings): boolean {
   const isSet = ([key, value]: [string, string]): boolean => network.options[key] === value;
   return Object.entries(ownOptions(settings)).every(isSet) && harmfulOptions(network).length === 0;

@@ -20,7 +20,10 @@ export interface HostBridges {
   readonly keptBridge?: string | null;
 }
 
-/** Whether the agent keeps this host's CNI configuration, or the host has a copy of the printed configuration. */
+/**
+ * Who writes this host's CNI configuration: the agent (`kept`), or the user, from the output of `docker-opts`
+ * (`printed`).
+ */
 export type CniUse = 'kept' | 'printed' | 'none';
 
 export function bridgeProblems(

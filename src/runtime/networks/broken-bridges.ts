@@ -72,8 +72,8 @@ function bridgeOfEngine(network: EngineNetwork): ExpectedBridge | null {
 }
 
 /**
- * The CNI bridge, if it has pods but no address, and no other bridge has the subnet. No runtime says what it should have, and
- * the plugin repairs it for the next pod.
+ * The CNI bridge, if it has pods but no address, and no other bridge has the subnet. No runtime reports its intended
+ * addresses, so those of the lease are assumed. The plugin repairs the bridge for the next pod.
  */
 function bareCniBridge(interfaces: Interfaces, leases: readonly Cidr[]): ExpectedBridge | null {
   const { links } = interfaces;

@@ -28,8 +28,8 @@ export function formerSubnetsFile(dataDir: string): StateFile<readonly Cidr[]> {
 }
 
 /**
- * The subnets that tsflannel has given this host, by the data directory, the kernel and the CNI files. The last two
- * count because the data directory may have been lost or purged.
+ * The subnets that tsflannel has given this host, according to the data directory, the kernel and the CNI files. The
+ * kernel and the CNI files are read because the data directory may have been lost or purged.
  */
 export async function readHeldSubnets(
   root: string,
@@ -51,7 +51,7 @@ async function readRecordedSubnets(dataDir: string): Promise<readonly Cidr[]> {
   ];
 }
 
-/** The ranges of bridges whose base address an agent has left on this host. */
+/** The bridge ranges whose first address is still on an interface where an agent has put it. */
 function subnetsWithBaseAddress(interfaces: Interfaces): readonly Cidr[] {
   const devices = interfaces.links.filter(wasMadeByUs).map(({ name }) => name);
   const bases = interfaces.addresses

@@ -91,8 +91,8 @@ function requestFor(spec: NetworkSpec, apiMinor: number): NetworkRequest {
 }
 
 /**
- * The bridge settings for a spec. From Docker 28 on the network is open: Docker then passes other hosts' packets to
- * unpublished ports, and tsflannel's rules keep external hosts out.
+ * The bridge settings for a spec. From Docker 28 on, the network is `open` (gateway mode `nat-unprotected`): Docker
+ * passes other hosts' packets to unpublished ports, and tsflannel's rules keep external hosts out.
  */
 function settingsOf({ mtu, masquerade, subnets }: NetworkSpec, apiMinor: number): BridgeSettings {
   const open = apiMinor >= UNPROTECTED_API_MINOR ? subnets.map(cidrFamily) : [];

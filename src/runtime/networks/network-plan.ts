@@ -23,7 +23,10 @@ export interface WantedNetwork {
    * `impossible` if the range conflicts with something on this host or has no slice for it, or if the rules were refused.
    */
   readonly settings: { readonly slice: Cidr; readonly mtu: number } | 'pending' | 'impossible';
-  /** Whether the options of Docker's nftables backend pass the traffic of other hosts, so that the network need not be open. */
+  /**
+   * Whether Docker's nftables backend is configured to pass other hosts' traffic, so that `nat-unprotected` is not
+   * needed.
+   */
   readonly isAdmitted?: boolean;
 }
 
@@ -56,7 +59,8 @@ export function planNetworks(
   const known = new Set(wanted.map(({ network }) => network.id));
   const orphans = managedNetworks(clusterId, docker.networks).filter((one) => !known.has(namedIdOf(one)));
   return [
-    // The user has not agreed to this removal, as after restoring an older snapshot, so stopped containers prevent it too.
+    // Stopped containers block this removal too, because the user has not asked for it: an older snapshot may have been
+    // restored.
     ...orphans.map((one) => ({
       id: namedIdOf(one),
       name: one.name,

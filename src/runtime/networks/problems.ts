@@ -20,7 +20,7 @@ import { LABELS } from './network-driver.ts';
 
 /** What an agent knows of a local container from the containers of all hosts. */
 export interface ProjectAdvice {
-  /** Set if another host runs the container's project on a network of the cluster, and reaches none of this host's part. */
+  /** Set if the container's Compose project also runs on another host, which cannot reach the project's containers here. */
   splitOf(container: string): SplitProject | null;
   /** The steps that put the container on a network of the cluster; null if it is not listed yet. */
   stepsFor(container: string): string | null;
@@ -82,9 +82,9 @@ export function engineProblems(
 }
 
 /**
- * The problem of an engine whose containers nothing outside it can reach, because its bridges are in another network
- * namespace; null for any other. A device of the same name may belong to another engine, so the absence of one of our own
- * bridges suffices. With `name`, only that network's does.
+ * Reports an engine whose bridges are in another network namespace, so that its containers are unreachable; null
+ * otherwise. Either all bridges must be missing here, or one of tsflannel's: a device that is present may be another
+ * engine's of the same name. With `name`, only that network counts as tsflannel's.
  */
 export function placementProblem(
   { isRootless, networks }: Pick<EngineState, 'isRootless' | 'networks'>,
@@ -139,8 +139,8 @@ function unreadableObjects(objects: readonly UnreadableObject[]): Problem {
 }
 
 /**
- * Warns of containers on bridge networks that have neither the lease nor a slice. Many are private on purpose, or belong
- * to a project on one host, so on a user-defined network there must be a further reason.
+ * Warns of containers on bridge networks that other hosts cannot reach. Many are private on purpose, or belong to a
+ * project on one host, so a user-defined network is reported only if there is a further sign of a mistake.
  */
 function outsideProblems(engine: EngineState, wanted: ContainerNetwork): readonly Problem[] {
   const { leases, draining = [], isLeaseTaken } = wanted;
@@ -149,7 +149,7 @@ function outsideProblems(engine: EngineState, wanted: ContainerNetwork): readonl
   const inside = new Set(routed.flatMap(({ containers }) => containers));
   const outside = narrowed(bridges, (container) => !inside.has(container));
   const former = outside.filter((network) => isOnLease(network, draining));
-  // An internal network in place of their own would cut containers off from the internet.
+  // Internal networks are not suggested as a replacement: moving there would cut containers off from the internet.
   const named = bridges
     .filter(({ labels, internal }) => LABELS.network in labels && !internal)
     .map(({ name }) => name)

@@ -37,7 +37,8 @@ async function bipOfUnit(unit: DockerUnit): Promise<ConfiguredBip | null> {
   if (line === undefined || source === undefined) return null;
   const later = files.slice(files.indexOf(source) + 1);
   const hasOptions = later.every(({ text }) => discardedSetting(text) === undefined);
-  // The drop-in's variable has the options of Docker's last start. The next one takes them from the lease again.
+  // The drop-in's variable still holds the options of Docker's last start, so substitute the `--bip` of the current
+  // lease.
   const command = line.replace(OPTIONS_WORD, () => (hasOptions ? '--bip=$FLANNEL_SUBNET' : ''));
   const variables = await unit.variables();
   // A variable such as DOCKER_OPTS may hold the whole option, and then its file is the one to edit.

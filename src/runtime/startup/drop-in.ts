@@ -92,7 +92,10 @@ export function isAsWritten(text: string, inForce: string): boolean {
   return digest === undefined ? isOfFirstRelease(text, inForce) : digest === sha256(settings);
 }
 
-/** Like `isAsWritten`, but takes a drop-in of the first release with any command, because Docker's may have changed since. */
+/**
+ * Like `isAsWritten`, but accepts a first-release drop-in with any ExecStart, because Docker's own may have changed
+ * since.
+ */
 export function isUnedited(text: string): boolean {
   return isAsWritten(text, execStart([text]) ?? '');
 }
@@ -124,7 +127,7 @@ export function commandIn(text: string): string | undefined {
   return commandToCopy(wrapper.test(line) ? line.replace(wrapper, '') : commandOfFirstRelease(line));
 }
 
-/** The paths that an unedited drop-in reads. That of the first release names no data directory. */
+/** The paths that an unedited drop-in reads. A first-release drop-in names no data directory, so the default is used. */
 export function placesIn(text: string, defaultDataDir: string): LeasePlaces {
   const paths = serviceSetting([text], 'EnvironmentFile').map(environmentFilePath);
   const copy = paths.at(-2);
@@ -189,8 +192,9 @@ function inShell(command: string): string {
 }
 
 /**
- * An ExecStart as the drop-in keeps it. It loses `--bip` and `--mtu`, which users of flannel have in Docker's unit. Options
- * for IPv6 stay: those of a lease come later and win, and without an IPv6 lease they are the user's own.
+ * An ExecStart in the form in which the drop-in copies it: without `--bip` and `--mtu`, which users of flannel have in
+ * Docker's unit. IPv6 options stay: a lease's options come later and win, and without an IPv6 lease the user's own
+ * apply.
  */
 export function commandToCopy(command: string): string {
   const [, prefix = '', line = ''] = /^([-@:+!|]*)\s*(.*)$/.exec(command) ?? [];
@@ -203,7 +207,7 @@ export function commandToCopy(command: string): string {
 function withoutLeaseOptions(command: string): string {
   const words = wordsOf(command).filter((word) => word !== OPTIONS_WORD);
   const rest = withoutOptions(words.join(' '), ['--bip', '--mtu']);
-  // With this variable, the options for IPv6 are the lease's too, and would be empty on a host without one.
+  // IPv6 options that use this variable come from the lease too, and would be empty on a host without an IPv6 lease.
   return rest.includes('FLANNEL_IPV6_SUBNET') ? withoutIpv6Options(rest) : rest;
 }
 

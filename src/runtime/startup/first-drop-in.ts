@@ -11,7 +11,8 @@ const DIGESTS: ReadonlySet<string> = new Set([
 
 /** Whether the text is an unedited drop-in of the first release for this command. */
 export function isOfFirstRelease(found: string, command: string): boolean {
-  // Undoes what the removal of the Debian package changes, so that Docker starts without the program.
+  // Removing the Debian package edits the drop-in so that Docker starts without tsflannel. Undo that edit before
+  // comparing.
   const text = found.replace(
     /^ExecStartPre=-(\/usr\/bin\/env tsflannel[\s\S]*?)^EnvironmentFile=-\/var\/lib\/tsflannel\/subnet\.env\n/m,
     'ExecStartPre=$1',

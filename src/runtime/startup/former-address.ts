@@ -35,7 +35,8 @@ export function formerAddressUses(
     return found.flatMap(({ key, file, value }) => {
       const [, address] = /(?:^|=|\/\/)([\d.]+)(?::|$)/.exec(value) ?? [];
       if (address === undefined || !former.includes(address)) return [];
-      // The whole cluster reaches the new address, and a setting that is removed listens on all addresses.
+      // Suggest loopback for a listener: the whole cluster reaches the new address, and removing the setting would
+      // listen everywhere.
       const replacement =
         stops === 'nothing' ? next : `127.0.0.1 (or ${next}, which the whole cluster reaches)`;
       return {

@@ -26,7 +26,7 @@ export interface InstalledDropIn extends UnitFile {
   readonly original: string;
   /** How the original differs from the copy; null if the two are equivalent. */
   readonly change: CommandChange | null;
-  /** The later drop-in because of which Docker gets none of this one's options; null if there is none. */
+  /** The later drop-in that keeps tsflannel's options from reaching Docker; null if there is none. */
   readonly override: Override | null;
   /** Whether a later drop-in breaks the options file, which the drop-ins of 0.9.0 and earlier do not need. */
   readonly losesOptionsFile: boolean;

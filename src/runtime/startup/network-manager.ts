@@ -34,7 +34,7 @@ const DOCKER0_TEXT = `# Written by tsflannel while docker0 has the subnet of thi
 match-device=interface-name:${DEFAULT_DEVICE}
 managed=0
 `;
-/** The SHA-256 digests of the files up to 0.10.0: the one for docker0, and two versions of the other. */
+/** The SHA-256 digests of the files that releases up to 0.10.0 wrote: DOCKER0_FILE, and two versions of DEVICES_FILE. */
 const FORMER_DIGESTS: readonly string[] = [
   '55ac470af93b5770e50304a543949f29f0e392b3253e0d7f4db84436dc073aec',
   '02c5e3d7e873043e6a4c3b35935c702d1d292d26aa55b1d256530469e136164f',
@@ -94,7 +94,7 @@ export async function refreshNetworkManager(
   unit: DockerUnit,
   update: Pick<Update, 'reloads'> = {},
 ): Promise<Outcome> {
-  // Refreshing the drop-in reports a unit that cannot be read.
+  // An unreadable unit is ignored here, because refreshing the drop-in reports it.
   const dropIn = await readInstalledDropIn(unit).catch(() => null);
   return await updateNetworkManager(unit.root, { ...update, adds: dropIn === null ? undefined : 'docker0' });
 }

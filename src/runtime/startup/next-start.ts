@@ -21,7 +21,7 @@ export async function readNextStart(
   unit: DockerUnit,
   environment: Readonly<Record<string, string | undefined>>,
 ): Promise<NextStart> {
-  // Refreshing the drop-in reports a unit that cannot be read.
+  // An unreadable unit is ignored here, because refreshing the drop-in reports it.
   const dropIn = await readInstalledDropIn(unit).catch(() => null);
   return {
     bip: await readConfiguredBip(unit),

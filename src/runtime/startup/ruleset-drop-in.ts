@@ -22,16 +22,17 @@ set -- "$$(printf %%s "$$1" | sed "s/${VERDICT_MAP}/${plainType(VERDICT_MAP)}/g"
 `;
 
 /**
- * The text of the drop-in for `unit`. A failure to load the rules is logged as an error, for which "<3>" stands. The "-"
- * lets the unit start anyway: the drop-in outlives this program, and removing the package nftables must not stop every
- * container of the host. The exit code 139 is a crash on another program's sets, which the second attempt does not read.
+ * The text of the drop-in for `unit`. A failure to load the rules is logged as an error ("<3>"). The "-" lets the unit
+ * start anyway: the drop-in outlives this program, and removing the package nftables must not stop every container of
+ * the host. Exit code 139 means that nft crashed while reading another program's sets; the second attempt avoids
+ * reading them.
  */
 export function rulesetDropInText(
   unit: Runtime['bootUnit'],
   { comment, table, family = 'ip', ruleset }: RulesetDropIn,
 ): string {
   const failure = `<3>tsflannel: Cannot load the nftables table ${table}, so external hosts may reach containers. Install nftables or correct the error above, then restart ${unit}.`;
-  // "systemctl status" shows the command on a healthy host too, so the command must not contain that text.
+  // The message is passed in a variable, because "systemctl status" shows the command on a healthy host too.
   const variable = `NOTE_${table.toUpperCase().replaceAll('-', '_')}`;
   // systemd joins the lines, so each statement needs a semicolon.
   const lines = ruleset

@@ -20,8 +20,9 @@ export interface SubnetFileClaim {
   /** The container networks of the cluster, besides those in `texts`. */
   readonly networks?: readonly (Cidr | undefined)[];
   /**
-   * The addresses of this host, given only if it has no record of a file of its own. A file of another network is then
-   * a leftover, unless k3s runs or an interface has an address in its subnet.
+   * This host's addresses, given only if tsflannel has no record of having written a subnet.env. A file for another
+   * network then counts as a leftover that may be replaced, unless k3s runs or an interface has an address in its
+   * subnet.
    */
   readonly addresses?: readonly LinkAddress[] | undefined;
 }

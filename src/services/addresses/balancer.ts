@@ -64,7 +64,8 @@ export class Balancer implements Feature {
   }
 
   update(catalog: Catalog): void {
-    // The table of the previous agent is more recent than what this one knows before it has caught up.
+    // Leave the previous agent's table in place until this agent has caught up: the table is more recent than the
+    // catalog.
     if (!catalog.knowsCluster || !catalog.isCaughtUp) return;
     const before = this.#catalog;
     this.#catalog = catalog;

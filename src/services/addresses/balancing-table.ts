@@ -46,7 +46,10 @@ export interface BalancedService {
   readonly local: readonly Ip[];
   /** The replicas that may have connections. */
   readonly reachable: readonly Ip[];
-  /** Set if all replicas are on hosts with outdated lists. Packets are then dropped, so that clients keep trying. */
+  /**
+   * Set if all replicas are on hosts whose container lists are outdated. Packets are then dropped, so that clients
+   * retry.
+   */
   readonly awaitsList?: true;
 }
 

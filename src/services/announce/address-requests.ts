@@ -1,6 +1,6 @@
 /**
- * Chooses the services for which this host requests addresses. An assigned address is taken for at least a
- * day, so containers that do not run must leave room for those that do. Pure.
+ * Chooses the services for which this host requests addresses. An assigned address stays reserved for at least a day,
+ * after which it is reusable if unused. So stopped containers must leave enough addresses for running ones. Pure.
  */
 import {
   addressesByKey,
@@ -42,13 +42,13 @@ const PRIORITIES: readonly Priority[] = [
     includes: ({ awaitsStart }) => awaitsStart === true,
     share: ({ free, reusable }, waiting) => (waiting <= free + reusable / 2 ? waiting : free),
   },
-  // Exited containers get only free addresses. With reusable ones, they would take each other's every day.
+  // Exited containers get only free addresses. Otherwise their services would take addresses from each other every day.
   { includes: () => true, share: ({ free }) => free },
 ];
 
 /**
- * The services of these containers that lack an address and can get one, the most urgent first. `hosts` have
- * the cluster's running containers, for which those that do not run leave room.
+ * The services of these containers that lack an address and can get one, the most urgent first. `hosts` lists the
+ * running containers of the whole cluster, whose services are provided for before any stopped container's.
  */
 export function addressRequests(
   containers: readonly LocalContainer[],

@@ -1,6 +1,6 @@
 /**
- * Writes one part of this host's list into the log. It compares with the log, so a host that was removed or
- * came back with another lease announces everything again.
+ * Writes one part of this host's container list (names, labels, identities or ports) into the Raft log. It proposes
+ * whatever the log lacks, so a host that was removed or came back with another lease announces everything again.
  *
  * What the cluster's feature level allows goes first. Then the announcer proposes the rest, which makes the
  * leader raise the level as soon as all hosts support it.
@@ -43,13 +43,16 @@ export interface AnnouncerOptions {
   /** This host's replica; null while its database is damaged or cannot be written. */
   readonly replica: () => Pick<Replica, 'state' | 'propose' | 'clusterTime'> | null;
   readonly announcement: Announcement;
-  /** Whether lists travel reliably between this host and another without the log. */
+  /** Whether this host and the given one reliably exchange their container lists directly, without the log. */
   readonly exchangesLists: (host: NodeId) => boolean;
   readonly onError: (error: unknown) => void;
 }
 
 const ATTEMPT_MS = 10_000;
-/** How long a held change may delay the stop. Four announcers stop in turn, within the agent's five seconds. */
+/**
+ * How long the stop may wait to announce a change that RestartHold has delayed. Four announcers stop in turn, within
+ * five seconds.
+ */
 const LAST_ATTEMPT_MS = 400;
 const PAUSE_MS = 250;
 /** The pause between two attempts to have the feature level raised. */
@@ -97,7 +100,7 @@ export class Announcer implements Feature, Progress {
     this.#worker.wake();
   }
 
-  /** Makes one attempt to announce a change that is held for a crash loop. */
+  /** Makes one attempt to announce now a change that RestartHold has delayed because of a crash loop. */
   async releaseHold(): Promise<void> {
     if (!this.#hold.release()) return;
     this.#notBeforeMs = 0;

@@ -1,6 +1,6 @@
 /**
- * Announces the identities of this host's containers. A cluster with a policy already has the feature level
- * for them, except for port ranges. Pure.
+ * Announces the identities by which access policies match this host's containers. A cluster with a policy already has
+ * the feature level for identities, so only port ranges may have to wait. Pure.
  */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';

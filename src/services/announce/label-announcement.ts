@@ -1,4 +1,4 @@
-/** Announces what proxies may know of this host's containers. Pure. */
+/** Announces the labels of this host's containers to the cluster, for reverse proxies to discover. Pure. */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Proposal } from '../../cluster/state/command.ts';
@@ -16,8 +16,8 @@ import type { Announcement, Plan, Progress } from './announcer.ts';
 import { groupsAtLevel, sharedSidecars } from './levels.ts';
 
 /**
- * The size up to which a list is written whole. That costs little, so such a list is no reason to raise the
- * feature level, which would rule out a downgrade.
+ * The size up to which the labels are rewritten whole instead of as changes. Changes need feature level 9, and raising
+ * the level rules out a downgrade, which is not worth it for a small list.
  */
 const SMALL_LIST_BYTES = 8 << 10;
 
@@ -52,7 +52,7 @@ function problems(catalog: Catalog, { error, isWithholding }: Progress): readonl
     ...(catalog.sharing?.leftOut ?? []),
     ...withheld.map(({ name }): Omission => ({ name, cause: 'older-hosts' })),
   ];
-  // Hiding a container is probably meant, so the other causes come first.
+  // Hiding a container is probably intended, so the other causes come first.
   omissions.sort((a, b) => Number(a.cause === 'hidden') - Number(b.cause === 'hidden'));
   const found = [...groupBy(omissions, ({ cause }) => cause)].map(([cause, cases]) =>
     problem('labels-not-shared', { cause, containers: [...new Set(cases.map(({ name }) => name))] }),

@@ -1,4 +1,4 @@
-/** The part of this host's list that hosts of a feature level understand. Pure. */
+/** Reduces this host's container list to what agents of a given cluster feature level understand. Pure. */
 import { EMPTY_LIST, type HostList, type HostNames } from '../../cluster/state/containers/host-list.ts';
 import { withContainers } from '../../cluster/state/containers/label-changes.ts';
 import { LEVEL_6_NAMES_MAX, type NamedContainer } from '../../cluster/state/containers/names.ts';

@@ -58,8 +58,8 @@ function separateServiceName(name: string): string {
 }
 
 /**
- * Warns of services whose replicas belong to several Compose projects. Each host warns of its own replicas,
- * so the label that allows sharing need not be announced.
+ * Warns of services whose replicas belong to several Compose projects, unless a label marks that as intended. Each host
+ * checks only its own replicas for the label, so other hosts need not know it.
  */
 function mergedServices(
   running: readonly LocalContainer[],

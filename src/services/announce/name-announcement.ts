@@ -66,7 +66,7 @@ function setNames(nodeId: NodeId, state: ClusterState, own: HostNames): Proposal
   return isEmpty ? null : { kind: 'set-names', nodeId, ...changes };
 }
 
-/** For a cluster below level 8, the next level at which there is more to say; null if there is none. */
+/** For a cluster below feature level 8, the next level that would allow more of these names; null if none would. */
 function nextLevelFor({ containers, ownedNames }: HostNames, level: number): 7 | 8 | null {
   const needsLevel7 = ({ names, project, healthy }: NamedContainer): boolean =>
     Boolean(project) || healthy === false || names.length > LEVEL_6_NAMES_MAX;

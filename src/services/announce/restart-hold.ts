@@ -1,9 +1,11 @@
 /**
- * Keeps a crash loop out of the log, where each entry costs every host several synced writes. While a container that has
- * just returned is away again, the log keeps the earlier list, so the next return needs no entry either. Other agents
- * learn of each change at once from the list exchange. No I/O.
+ * Keeps a container's crash loop out of the Raft log, where each entry costs every host several synced writes. When a
+ * container that has just restarted stops again, the announcement is delayed (a "hold"), so the next restart needs no
+ * entry either. Other agents still learn of each change at once, because they exchange container lists directly. No
+ * I/O.
  *
- * Only losses are held. Anything new ends the hold, so the log never keeps a name for an address that has changed hands.
+ * Only removals are delayed. Any addition ends the hold, so the log never keeps a name for an address that has changed
+ * hands.
  */
 
 import { recordDigest } from '../../cluster/state/containers/digest.ts';
@@ -137,8 +139,8 @@ function difference(facts: ReadonlySet<Fact>, others: ReadonlySet<Fact>): readon
 }
 
 /**
- * The facts of this host's list. They include the addresses of all local containers, because a container
- * without a record can take an address too.
+ * The facts of this host's container list. They include the addresses of all local containers, because an unlisted
+ * container can take over a listed one's address too.
  */
 const factsOf = cached(
   ({ own, local }: Catalog): ReadonlySet<Fact> =>

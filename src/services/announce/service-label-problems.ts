@@ -68,7 +68,7 @@ function causeOf(
   return null;
 }
 
-/** The services of the full network on which a container lacks an address; all if the cluster is full instead. */
+/** The services that compete for the address which a container lacks: those of its full network, or else all services. */
 function rivalsOf({ service, attachments }: LocalContainer, facts: ServiceFacts): readonly Service[] {
   for (const { id, range } of facts.networks) {
     if (!attachments.some(({ network }) => network === id)) continue;
@@ -80,8 +80,8 @@ function rivalsOf({ service, attachments }: LocalContainer, facts: ServiceFacts)
 }
 
 /**
- * The host that uses the most of these services' addresses. An address has no recorded owner, but a host's
- * owned names include those of its stopped services.
+ * The host that uses the most of these services' addresses. An address has no recorded owner, so this counts each
+ * host's running containers, and its `ownedNames`, which include its stopped services.
  */
 function largestHolder(services: readonly Service[], hosts: readonly CatalogHost[]): AddressHolder | null {
   const assigned = new Set(services.map(serviceKey));

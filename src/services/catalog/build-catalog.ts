@@ -1,4 +1,7 @@
-/** Builds the catalog from what is known. An input that is missing holds up nothing else. Pure. */
+/**
+ * Builds the catalog of all hosts' containers and services. An input that is still missing does not delay the rest.
+ * Pure.
+ */
 
 import { EMPTY_LIST, type HostList, loggedList } from '../../cluster/state/containers/host-list.ts';
 import { identityRoom } from '../../cluster/state/containers/identities.ts';
@@ -28,7 +31,7 @@ export interface CatalogInputs {
   readonly settings: CatalogSettings;
   /** The last state of the log; null if none has been read. */
   readonly state: ClusterState | null;
-  /** The most recent lists of other hosts. The log stands in for any that is missing. */
+  /** The container lists received directly from other hosts. For a host without one, the list in the Raft log is used. */
   readonly lists: ReadonlyMap<NodeId, HostList>;
   /** The liveness of the hosts. A host without an entry is up. */
   readonly liveness: ReadonlyMap<NodeId, Liveness>;

@@ -1,6 +1,6 @@
 /**
- * Reads the catalog's inputs, and rebuilds it when one has changed. For this host's containers that happens
- * at once, because Docker may give a lost address to another container within milliseconds.
+ * Reads the catalog's inputs, and rebuilds the catalog when one has changed. A change of this host's containers is
+ * applied at once, because Docker may give a released address to another container within milliseconds.
  */
 import type { Problem } from '../../api/status.ts';
 import type { ListExchange } from '../../cluster/lists/list-exchange.ts';
@@ -134,9 +134,9 @@ export class CatalogKeeper implements AsyncDisposable {
     return this.#hostsInUse().filter(({ nodeId }) => this.#options.lists.versionOf(nodeId) === null);
   }
 
-  /** Follows a change of any input: the log, received lists, leases, paths or Docker. Cheap without one. */
+  /** Rebuilds the catalog if any input has changed: the log, received lists, leases, paths or Docker. Otherwise cheap. */
   refresh(): void {
-    // A worker would only log an exception, while the policies stay with an outdated catalog.
+    // Use the guard, because a Worker would only log an exception, and leave the policies with an outdated catalog.
     if (!this.#isClosed) this.#guard(() => this.#rebuild());
   }
 
@@ -162,7 +162,7 @@ export class CatalogKeeper implements AsyncDisposable {
     this.refresh();
   }
 
-  /** Like `refresh`, for the inputs that change ever more often as the cluster grows. */
+  /** Like `refresh`, but within the CPU budget, for inputs that change more often the larger the cluster is. */
   refreshSoon(): void {
     const { waitMs } = this.#budget;
     if (waitMs > 0) this.#refresher.wake(Math.min(waitMs, DELAY_MS_MAX));
@@ -210,14 +210,14 @@ export class CatalogKeeper implements AsyncDisposable {
   #readLists(): ReadonlyMap<NodeId, HostList> {
     const state = this.#state;
     const received = state === null ? [] : [...this.#options.lists.newerThanLog(state)];
-    // Otherwise the empty list of each host that joins would cause two rebuilds.
+    // Skip empty lists that equal the log's. Otherwise each host that joins would cause two rebuilds.
     const differing = received.filter(([host, list]) => !isEmpty(list) || !isEmpty(loggedList(state, host)));
     return reuse(this.#inputs?.lists, new Map(differing));
   }
 
   /**
-   * The hosts that have not confirmed this host's identities. It must be read together with the lists: a
-   * confirmation holds only for the lists that arrived before it.
+   * The hosts that have not confirmed receiving this host's container identities. Call it together with `#readLists`: a
+   * host's confirmation is valid only with the container lists that arrived before it.
    */
   #readUnconfirmed(): Catalog['unconfirmed'] {
     const { own, hosts } = this.#built;

@@ -20,7 +20,7 @@ import type { Sharing } from './local/shared-groups.ts';
 export interface Catalog {
   /** False while no state of the cluster has been read, as with a damaged database. */
   readonly knowsCluster: boolean;
-  /** False for up to two seconds after the start, while the agent may know less than the one before it. */
+  /** False for up to two seconds after the start, while this agent may still know less than the previous agent did. */
   readonly isCaughtUp: boolean;
   readonly settings: CatalogSettings;
   /**
@@ -63,7 +63,7 @@ export interface CatalogHost extends HostList {
   readonly addresses: readonly Ip[];
   readonly isOwn: boolean;
   readonly liveness: Liveness;
-  /** Set for a lost host whose containers must get no connections until its list has arrived. */
+  /** Set for a lost host whose containers must get no connections until its current container list has arrived. */
   readonly isOutdated?: true;
   /** Whether the host is drained for maintenance. See draining.ts. */
   readonly isDrained: boolean;

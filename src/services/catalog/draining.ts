@@ -1,6 +1,6 @@
 /**
- * What draining a host means for its containers: each is left out while a usable replica runs elsewhere, so
- * draining never takes an application offline. Pure.
+ * Decides which containers of a drained host get no new connections: only those with a usable replica elsewhere, so
+ * that draining never takes an application offline. Pure.
  */
 import { groupKey } from '../../cluster/state/containers/label-changes.ts';
 import type { SharedContainer } from '../../cluster/state/containers/shared-labels.ts';
@@ -8,8 +8,8 @@ import type { CatalogHost, HostedContainer } from './catalog.ts';
 import { COMPOSE_SERVICE } from './local/compose.ts';
 
 /**
- * Whether a host can take over from a drained one. One without a verified path cannot: it may be off, while
- * the drained host works.
+ * Whether a host can take over from a drained host. A verified path is required: without one the host may be off, while
+ * the drained host still works.
  */
 function canTakeOver({ isDrained, liveness }: CatalogHost): boolean {
   return !isDrained && (liveness === 'up' || liveness === 'agent-gone');

@@ -22,8 +22,8 @@ export function hostAddresses(state: ClusterState, { nodeId, address, behindNat 
 }
 
 /**
- * Another host's list without the addresses that would lead to containers of this host. The names stay, like those of stopped
- * containers, so that no namesake responds in their place.
+ * Another host's container list without the addresses in `shadowed`, which would lead to containers of this host. The
+ * names stay, without addresses, so that they do not resolve to another container of the same name.
  */
 export function withoutShadowed(list: HostList, shadowed: readonly Cidr[]): HostList {
   if (shadowed.length === 0) return list;

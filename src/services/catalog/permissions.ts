@@ -86,7 +86,7 @@ export function identityName({ name, project, service }: Omit<ContainerIdentity,
   return project === null || service === null ? `/${name}` : `${project}/${service}`;
 }
 
-/** The entries that a container's label has, or would need to say what holds without one. */
+/** The entries of a container's allow-from label; without the label, the entries that would have the same effect. */
 export function entriesOf({ allowFrom, project }: ContainerIdentity): readonly string[] {
   return allowFrom ?? (project === null ? NONE : DEFAULT_ENTRIES);
 }

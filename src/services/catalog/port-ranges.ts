@@ -1,4 +1,4 @@
-/** Keeps the port ranges of labels from hosts whose feature level lacks them. Pure. */
+/** Removes port ranges from allow-from labels while the cluster's feature level does not support them. Pure. */
 
 import type { ContainerIdentity } from '../../cluster/state/containers/identities.ts';
 import { hasPortRange, PROJECTS_LEVEL } from '../../config/restrictions.ts';

@@ -38,8 +38,8 @@ export function servicesOf(
 interface HostIndex {
   readonly host: CatalogHost;
   /**
-   * The names in use on each network: those of containers, of their services, and owned names. The value is
-   * true if the name shadows a service.
+   * The names in use on each network: those of containers, of their services, and owned names. The value is true if a
+   * container that is no replica has the name, and so hides the service of that name.
    */
   readonly names: ReadonlyMap<string, ReadonlyMap<string, boolean>>;
   readonly byService: ReadonlyMap<string | undefined, readonly NamedContainer[]>;

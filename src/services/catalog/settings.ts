@@ -8,11 +8,9 @@ import type { CatalogSettings } from './catalog.ts';
 import { containerNetworks } from './container-networks.ts';
 
 export interface SettingsInputs {
-  /**
-   * The data plane's leases. They are never older than the replica's state, and exist without a replica too.
-   */
+  /** The data plane's leases. They are never older than the Raft replica's state, and exist without a replica too. */
   readonly snapshot: LeaseSnapshot<NetworkConfig> | null;
-  /** The named networks that are in use on this host. The range of another may belong to its LAN. */
+  /** The ids of the named networks that this host routes. The range of any other network may belong to its LAN. */
   readonly routed: { has(id: string): boolean };
   /** The agent's option `--names`. */
   readonly wantsDns: boolean;
@@ -31,7 +29,7 @@ export function catalogSettings({
   const networks = containerNetworks(snapshot);
   return {
     subnets: isRouting ? [own, ...draining].flatMap(subnetsOf) : [],
-    // A DNS server on another network's gateway would respond to a passed-on query with that network's names.
+    // Pass no query on to another network's gateway: a DNS server there would respond with that network's names.
     networks: hasDnsOnBridges ? { ...networks, gateways: [] } : networks,
     balancedNetworks: named?.withServices?.filter((id) => routed.has(id)) ?? [],
     policedNetworks: networks.named

@@ -1,6 +1,6 @@
 /**
- * Finds the local containers that an enforced network cuts off from other hosts, until those hosts have
- * confirmed the containers' identities. Pure.
+ * On a network with an enforced policy, a local container is cut off from another host's containers until that host has
+ * confirmed receiving its identity. This file finds those blocks, called closures. Pure.
  */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
@@ -26,7 +26,8 @@ export function closuresOn({ hosts, unconfirmed }: Catalog, network: NetworkWith
     if (pending === undefined) continue;
     const addresses = pending.addresses.filter((address) => cidrContains(network.slice, address));
     if (addresses.length === 0) continue;
-    // Without identities of that host, this one cannot mistake any of its containers.
+    // No block is needed if that host has no identities on this network: none of its containers can be mistaken for
+    // another.
     const remote = identities.find(({ address }) => cidrContains(network.range, address));
     if (remote === undefined) continue;
     const slice = cidrOf(remote.address, cidrLength(network.slice));
@@ -52,8 +53,8 @@ function allClosures(catalog: Catalog): readonly Closure[] {
 }
 
 /**
- * The name of the host of a container on an enforced network, if that host's list does not arrive here; else
- * null. Such a host may have closed the address to this one.
+ * The name of the host that has this address on an enforced network, if its container list does not arrive here; else
+ * null. Such a host may be blocking traffic between that address and this host's containers.
  */
 export function hostWithoutList({ hosts, unconfirmed, settings }: Catalog, address: Ip): string | null {
   if (networkAt(settings.networks.named, address)?.policy !== 'enforce') return null;

@@ -31,8 +31,8 @@ export function unmatchedOnNetwork(
 }
 
 /**
- * The entries that match no running container, each with its nearest match. Empty while no container runs, as
- * on a new network. The entry of a stopped container is not mistyped, and gets no nearest match.
+ * The entries that match no running container, each with the closest match as a suggestion. Empty while no container
+ * runs, as on a new network. An entry that names a stopped container is no typo, and gets no suggestion.
  */
 export function unmatchedEntries(
   entries: readonly string[],
@@ -58,7 +58,7 @@ function nearestSelector(selector: string, running: readonly Identity[]): string
   const inProject = project === '' ? undefined : closestBy(project, (each) => each.project);
   if (name === '*' && inProject !== undefined) return `${inProject.project}/*`;
 
-  // Compose names a project after its folder, so people are more often wrong about it than about the service.
+  // Compose names a project after its folder, so people more often get the project wrong than the service.
   const service = name === '*' ? project : name;
   const found =
     closestBy(selector, identityName) ??

@@ -1,6 +1,7 @@
 /**
- * Queries the hosts that share a Compose project with this host for the data that they write. Only a report depends on the
- * responses, so they stay out of the log, where they would need a feature level.
+ * Queries the hosts that share a Compose project with this host for the data that they write, to detect diverging
+ * copies. The responses are used only for warnings, so they stay out of the Raft log, where they would need a new
+ * feature level.
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { Problem } from '../../api/status.ts';
@@ -18,7 +19,7 @@ import { allSecondCopies, dataDigests, partnerHosts, splitDataProblems } from '.
 const GATHER_MS = 1_000;
 /** How often all queries are repeated, for failed queries and for the changes that the catalog does not show. */
 const REFRESH_MS = 60_000;
-/** How long a report waits for this host's data, and again for the other hosts. */
+/** How long `catchUp` waits for this host's data, and again for the other hosts. */
 const READ_WAIT_MS = 500;
 /** The most hosts that are queried, so that a project on every host of a fleet causes no flood. */
 const QUERIED_HOSTS_MAX = 16;
@@ -85,8 +86,8 @@ export class DataWatch implements Feature {
   }
 
   /**
-   * Reads this host's data and queries the other hosts now, for a command's report. No event tells of a new
-   * record, or of another host's containers outside the cluster's networks.
+   * Reads this host's data and queries the other hosts now, for a command's output. This is needed because no event
+   * tells of a new placement by `spread`, or of another host's containers outside the cluster's networks.
    */
   async catchUp(): Promise<void> {
     await settlesWithin(this.#reading.finish(), READ_WAIT_MS);

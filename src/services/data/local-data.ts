@@ -1,6 +1,7 @@
 /**
- * Reads what the catalog does not know about this host's data: the records of `spread`, the options of volumes, and the mounts
- * of containers outside the cluster's networks. It touches no mounted path, which could hang.
+ * Reads what the catalog does not know about this host's data: the placements that `spread` has saved, the options of
+ * volumes, and the mounts of containers outside the cluster's networks. It accesses no mounted path, because that could
+ * hang.
  */
 import { join } from 'node:path';
 import { deadline, untilAborted } from '../../lib/async/deadline.ts';
@@ -74,8 +75,8 @@ export class LocalDataReader {
   }
 
   /**
-   * The containers that Compose has created without their placement. This needs no request, so it is never
-   * behind the other reports about those containers.
+   * The containers that Compose has created without the placement from `spread`. This needs no request to the runtime,
+   * so it is as current as the other problems reported about those containers.
    */
   unplaced(projects: readonly SpreadProject[]): readonly UnplacedContainer[] {
     return unplacedContainers(this.#engine.containers, this.#engine.state?.networks ?? [], projects);

@@ -43,7 +43,10 @@ export interface SecondCopy {
   readonly runsTwice: boolean;
 }
 
-/** The recorded service of a container with these writable mounts, by name or else by data. Undefined if it has no data. */
+/**
+ * The service in the placement record that a container is a copy of, matched by name or else by mounts. Undefined if it
+ * has no data.
+ */
 export function originalOf(
   record: PlacementRecord,
   service: string,
@@ -77,14 +80,15 @@ export function serviceStates({
 }
 
 /**
- * The identifiers by which hosts know a service: its key, and its named data. The latter matches while only
- * one of two hosts has seen a rename.
+ * The identifiers by which hosts compare a service: its key, and its named volumes and paths. The volumes and paths
+ * still match if the service has been renamed on only one of two hosts.
  */
 export function identifiersOf(
   { services }: PlacementRecord,
   { key, hosts, data }: RecordedService,
 ): readonly string[] {
-  // The service of an inactive profile may name the same data on another host.
+  // Leave out data that a service on other hosts also uses, such as one in an inactive profile: it does not identify
+  // this service.
   const apart = services
     .filter((other) => other.hosts.join() !== hosts.join())
     .flatMap((other) => other.data);
@@ -113,7 +117,7 @@ export function secondCopies(
   });
   for (const service of record.services.filter((each) => running.includes(each.key))) {
     const { key, hosts, data } = service;
-    // After different `spread` commands, two hosts each take the service for their own, and `up` starts it on
+    // If two hosts ran different `spread` commands, each may have placed the service on itself, and `up` starts it on
     // both.
     const rivals = data.length > 0 ? hostsWith('placed', service) : [];
     const alsoOn = [

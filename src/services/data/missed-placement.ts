@@ -1,4 +1,4 @@
-/** Finds the containers of spread projects that Compose has created without this host's placement. Pure. */
+/** Finds the containers that Compose has created while ignoring the placement that `spread` has set for this host. Pure. */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { RESERVATION_LABEL } from '../../config/domain.ts';
@@ -16,13 +16,13 @@ import { isPlacedHere } from './placement-record.ts';
 export interface UnplacedContainer {
   readonly name: string;
   readonly project: string;
-  /** The reserved network that keeps it from starting. */
+  /** The network that keeps the container from starting. `spread` has reserved that network's name for this purpose. */
   readonly blockedBy: string | undefined;
 }
 
 /**
- * The containers that lack their placement. A reserved network counts without a record too, because it blocks
- * the project until it is removed.
+ * The containers that were created without their placement. One on a reserved network counts even if its project has no
+ * placement record, because that network blocks the project until it is removed.
  */
 export function unplacedContainers(
   containers: readonly EngineContainer[],

@@ -38,8 +38,8 @@ const placementRecord = openObject({
   /** All hosts of the command line. */
   hosts: array(string),
   /**
-   * The hosts that an earlier command line had, and this one lacks. They cannot run it, so their records stay
-   * as they were.
+   * The hosts that an earlier `spread` command named and this one does not. They cannot run this command, so their own
+   * records stay unchanged.
    */
   droppedHosts: array(string),
   writtenAtMs: number,

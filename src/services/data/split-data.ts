@@ -31,7 +31,10 @@ interface Writer extends NonNullable<LocalContainer['data']> {
   readonly projectNetworks: ReadonlySet<string | undefined>;
 }
 
-/** What this host tells other hosts about the data that it writes. Digests keep the paths from learners. */
+/**
+ * What this host tells other hosts about the data that it writes. Only digests are sent, so that learners do not see
+ * the paths.
+ */
 export function dataDigests(local: readonly LocalContainer[], { projects }: LocalData): readonly string[] {
   const states = projects.flatMap((each) =>
     serviceStates(each).map(([state, service]) => stateDigest(each.project, state, service)),
@@ -83,7 +86,7 @@ export function splitDataProblems(
       const names = others.map(({ memberName }) => memberName);
       if (names.length > 0) services.add(`${subject} of project ${project} (also on ${shortList(names, 5)})`);
     };
-    // A second copy of the service shows in the names, also for a host whose agent reports no digests.
+    // Detect a second copy of the service by its DNS names, which also works for a host whose agent reports no digests.
     const withCopy = new Set(partners.filter((host) => runsCopy(host, writer)));
     report(service, [...withCopy]);
     for (const mount of mounts) {

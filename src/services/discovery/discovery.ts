@@ -13,7 +13,7 @@ export type DiscoveryOptions = Pick<DiscoverySocketsOptions, 'runDir' | 'onError
 export class Discovery implements Feature {
   readonly #options: DiscoveryOptions;
   readonly #worker: Worker;
-  /** Resolves when the sockets have a catalog that is caught up. An older one could lack routes. */
+  /** Resolves when the sockets have a catalog that has caught up. With an earlier catalog, proxies could lose routes. */
   readonly #informed: Promise<void>;
   readonly #supervisor = currentSupervisor();
   #markInformed: () => void = () => undefined;

@@ -38,8 +38,8 @@ export function containersOf(groups: readonly LabelGroup[], host: string): reado
 }
 
 /**
- * The id under which clients see a network. Docker gives a network another id on each host, but clients join
- * containers and networks by it.
+ * The id under which clients see a network. Docker's own id differs on each host, but clients need a single id to match
+ * containers to networks.
  */
 export function dockerNetworkId(network: NamedNetwork): string {
   return network.id.padEnd(64, '0');

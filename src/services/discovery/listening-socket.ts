@@ -26,7 +26,7 @@ const SOCK_STREAM = 1;
 const SOCK_CLOEXEC = 0o2000000;
 const O_PATH = 0o10000000;
 
-/** The descriptor of the previous agent's socket, in which connections have waited, or else of a new one. */
+/** The listening socket's descriptor: the previous agent's, in which connections may be waiting, or else a new one. */
 export function openSocket(runDir: string, network: string): number {
   const path = pathOf(runDir, network);
   const directory = dirname(path);

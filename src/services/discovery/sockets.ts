@@ -80,7 +80,7 @@ export class DiscoverySockets implements AsyncDisposable {
   /** Closes the sockets, and leaves their files to the next agent. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#worker.close();
-    // Clients may finish first: Traefik drops a container that it cannot inspect.
+    // Let clients finish their requests first: Traefik drops a container that it cannot inspect.
     await pollUntil(() => performance.now() - this.#requestedAtMs >= QUIET_MS, deadline(DRAIN_MS));
     await Promise.all([...this.#listeners.values()].map(({ http }) => http.close()));
   }
@@ -118,7 +118,7 @@ export class DiscoverySockets implements AsyncDisposable {
 
   async #serve(name: string, request: IncomingMessage, response: ServerResponse): Promise<void> {
     this.#requestedAtMs = performance.now();
-    // No Docker client pipelines its requests, of which one packet could hold thousands.
+    // Disconnect a client that pipelines requests. No Docker client does, and one packet could hold thousands of them.
     const isPipelined = response.socket === null;
     if (isPipelined) {
       request.socket.destroy();

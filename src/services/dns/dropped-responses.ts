@@ -1,6 +1,7 @@
 /**
- * Finds the containers whose DNS responses this host's firewall drops. The agent takes a query before conntrack
- * sees it, so its response leaves through OUTPUT untracked, and an accept for established connections misses it. Pure.
+ * Finds the containers whose DNS responses this host's firewall drops. The agent intercepts a query before conntrack
+ * sees it, so the response leaves through OUTPUT untracked, and a rule that accepts established connections does not
+ * match. Pure.
  */
 import { problem } from '../../api/problems/catalogue.ts';
 import { acceptAdvice, type OutgoingDrop } from '../../api/problems/closed-output.ts';
@@ -103,7 +104,7 @@ function dropsOf(way: Way, facts: ResponseFacts): readonly OutgoingDrop[] {
     mark,
     unsetMark: ~mark,
   };
-  // The mark keeps the accept from admitting any other program's packets.
+  // The suggested accept rule matches the agent's firewall mark, so that it admits no other program's packets.
   const scope = { to: null, sourcePort: DNS_PORT, mark: hex(mark) };
   return outgoingDrops(rules, response, scope).filter(({ isCertain }) => isCertain);
 }

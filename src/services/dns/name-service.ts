@@ -1,4 +1,4 @@
-/** The DNS of this host: responds to queries from the catalog, and tells the kernel which to hand over. */
+/** This host's DNS service: responds to queries from the catalog, and tells the kernel which queries to intercept. */
 
 import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
 import type { SearchFault } from '../../api/problems/search-fault.ts';
@@ -80,8 +80,8 @@ export class NameService implements Feature {
   readonly #upstream: Upstream;
   readonly #lanNames: LanNames;
   /**
-   * Sends the queries of the search check. It is separate from `#upstream`, whose obstacles are reported as
-   * problems: no container needs the agent to reach these resolvers.
+   * Sends the queries of the search domain check. It is separate from `#upstream`, whose send failures are reported as
+   * problems: a failure here is harmless, because no container needs the agent to reach these resolvers.
    */
   readonly #searchUpstream: Upstream;
   readonly #searchCheck: SearchCheck;
@@ -176,8 +176,8 @@ export class NameService implements Feature {
   }
 
   /**
-   * The recent lookups that got no address. Lookups of names that nobody has appear only from the second call
-   * on.
+   * The recent lookups that got no address. Lookups of unknown names are found only after a first call, so they appear
+   * from the second call on.
    */
   pollFailedLookups(): readonly FailedLookup[] {
     const { failures } = this.#usage;
@@ -257,7 +257,10 @@ export class NameService implements Feature {
     return this.#interceptor.flush();
   }
 
-  /** Resolves when Docker may start. Unless it runs already, the recording of senders begins first. */
+  /**
+   * Resolves when Docker may start. If Docker is not running yet, first starts recording which container sends each
+   * query.
+   */
   async prepare(): Promise<void> {
     await this.flush();
     if (this.#options.engine.state === null) await this.#recorder.finish();
@@ -287,7 +290,7 @@ export class NameService implements Feature {
     await this.#interceptor.handOver();
     const parts = [this.#recorder, this.#settingsReader, this.#usageExpiry, this.#interceptor];
     const closed = Promise.all(parts.map((part) => part[Symbol.asyncDispose]()));
-    // Ends the checks of search domains, for which the reader of the settings may be waiting.
+    // Abort the search domain checks, because `#settingsReader` may be waiting for them and could not close.
     this.#upstream[Symbol.dispose]();
     this.#searchUpstream[Symbol.dispose]();
     await closed;

@@ -48,7 +48,7 @@ export class UnknownNames {
 
   /** The lookups that are known to fail. Starts to check the others, for a later call. */
   poll(hostResolvers: readonly string[], hostSearchDomains: readonly string[]): readonly FailedLookup[] {
-    // A container must not make the host send names to a machine of its own choice.
+    // Only query configured resolvers. Otherwise a container could make the host send names to any machine.
     const isConfigured = ({ client, resolver }: Lookup): boolean =>
       hostResolvers.includes(resolver.to) || client.dnsServers.includes(resolver.to);
     const repeated = this.#lookups.values().filter((each) => each.count >= REPEATS_MIN && isConfigured(each));

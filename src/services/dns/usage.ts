@@ -1,4 +1,7 @@
-/** What recent queries have shown about the cluster's names. The kernel's table and `status` follow from it. */
+/**
+ * What recent queries have shown about the cluster's names. It decides what the kernel intercepts and what `status`
+ * reports.
+ */
 
 import { FAILURE_SECONDS } from '../../api/applications.ts';
 import { LOOKUPS_MAX } from '../../cluster/rpc/queries/reports.ts';

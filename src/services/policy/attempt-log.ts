@@ -1,6 +1,7 @@
 /**
- * A week of the attempts that a policy or `--egress` denies on this host. The kernel records them by address. Whenever
- * an address may change hands, they are attributed to its owner and move into this log. Does no I/O.
+ * A week's log of the connection attempts that a policy or `--egress` denies on this host. The kernel records them by
+ * address. Before an address may change hands, they are attributed to the container that has it, and moved into this
+ * log. Does no I/O.
  */
 import type { Denial } from '../../api/applications.ts';
 import { DENIAL_DAYS, DENIALS_MAX } from '../../config/limits.ts';
@@ -50,7 +51,7 @@ export interface AttemptRules<R extends RecordedAttempt, O> {
 export interface AttemptHistory<R> {
   /** The records, the latest first. */
   readonly records: readonly R[];
-  /** The Unix time at which a limit last cost a record; 0 if never. */
+  /** The Unix time at which a record was last dropped because of a limit; 0 if never. */
   readonly overflowMs: number;
 }
 
@@ -149,8 +150,8 @@ export class AttemptLog<R extends RecordedAttempt, O> {
   }
 
   /**
-   * Whether the records have reached the total limit, or that of one client. Up to 0.5.0, denials.json did
-   * not say that these limits had cost a record.
+   * Whether the records have reached the total limit, or that of one client. `overflowMs` is not enough, because
+   * releases up to 0.5.0 did not set it when these limits dropped a record.
    */
   #isAtLimit(records: readonly R[]): boolean {
     return (

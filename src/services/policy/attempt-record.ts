@@ -14,7 +14,7 @@ const EXPIRY = [`timeout ${DENIAL_DAYS}d`, 'gc-interval 1h'];
 export const ATTEMPT_RECORD: { readonly sets: readonly NamedSet[]; readonly chain: Chain } = {
   sets: [
     expiringSet('tsf-attempts', 'ipv4_addr . ipv4_addr . inet_proto . inet_service', ATTEMPTS_MAX, ...EXPIRY),
-    // In the other set, each ping's checksum would count as a port.
+    // Pings have their own set, because `tsf-attempts` would read each ping's checksum as a port.
     expiringSet('tsf-pings', 'ipv4_addr . ipv4_addr', ATTEMPTS_MAX, ...EXPIRY),
   ],
   chain: regularChain('tsf-record', [

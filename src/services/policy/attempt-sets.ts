@@ -55,7 +55,8 @@ export class AttemptSets {
         const drops = this.#read(name);
         if (drops.length === 0) continue;
         const found = drops.flatMap(toAttempt);
-        // A flush would lose what has been recorded since the read, just as a container starts.
+        // Delete only what was read. A flush would also lose newer attempts, such as those of a container that is
+        // starting.
         await tables.deleteElements(name.family, name.table, name.set, drops.map(elementOf));
         attempts.push(...found);
       }

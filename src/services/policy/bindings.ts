@@ -40,7 +40,8 @@ export async function readBindings(
   const unbound: UnboundContainer[] = [];
   for (const { container, network, address, mac } of attached) {
     const port = ports.find((each) => each.pid === container.pid && each.bridge === bridgeOf(network));
-    // A failed inspection hides the process of a running container. A port's index is never reused.
+    // Keep the earlier binding if a failed inspection hides the pid. That is safe, because a port's index is never
+    // reused.
     const earlier =
       container.pid === 0 && before.bound.find((each) => each.address === address && each.mac === mac);
     if (earlier) bound.push(earlier);

@@ -1,4 +1,7 @@
-/** The part of the policy table that cuts local containers off from hosts which may not know them. Pure. */
+/**
+ * The part of the policy table that cuts local containers off from hosts that have not yet confirmed their identities.
+ * Pure.
+ */
 import { isGateway } from '../../dataplane/firewall/rules/restricted/egress.ts';
 import { cidrBase, cidrLength, netmask } from '../../lib/net/cidr.ts';
 import { type Chain, type NamedSet, regularChain } from '../../linux/firewall/nft/nft-description.ts';
@@ -22,10 +25,10 @@ export function closingRules({ id, range, slice, policy }: NetworkWithSlice): {
 } {
   if (policy !== 'enforce') return { chains: [], jumps: [] };
   const chain = regularChain(`tsf-closed-${id}`, [
-    // A host's own access depends on no list.
+    // Traffic of a host itself, from or to its gateway address, does not depend on container identities.
     `${isGateway('ip saddr', range)} return`,
     `${isGateway('ip daddr', range)} return`,
-    // An open TCP connection still has the ends for which it was permitted.
+    // Let established TCP connections pass: they are still between the containers for which they were permitted.
     'ct state established tcp flags ! syn return',
     `ct direction original jump ${ATTEMPT_RECORD.chain.name}`,
     'drop',

@@ -34,7 +34,7 @@ export class DenialKeeper {
   readonly #file: StateFile<Parsed<typeof denialFile>>;
   /** Reads and writes in the background, so that a stalled disk delays no rule. */
   readonly #saver: Worker;
-  /** The collected attempts that were dropped for an unconfirmed address. They are never stored. */
+  /** The attempts dropped because another host has not confirmed a local container's identity. They are never stored. */
   #unconfirmed: readonly RecordedAttempt[] = [];
 
   constructor({ path, ...options }: DenialKeeperOptions) {

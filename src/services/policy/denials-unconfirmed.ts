@@ -1,6 +1,7 @@
 /**
- * The attempts that were dropped because an address is not confirmed. They are shown while that lasts, and never stored:
- * the remote end's identity may be outdated, so they would suggest labels for the wrong container. Pure.
+ * The connection attempts that were dropped because another host has not yet confirmed a local container's identity.
+ * They are shown while that lasts, and never stored: the remote end's identity may be outdated, so they would suggest
+ * labels for the wrong container. Pure.
  */
 
 import { isDeepStrictEqual } from 'node:util';

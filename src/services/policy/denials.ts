@@ -43,8 +43,8 @@ export const DENIAL_RULES: AttemptRules<DenialRecord, PolicyOwners> = {
   reconsider,
   keyOf,
   clientOf: ({ client, from }) => endName(client, from),
-  // An attempt that was meant for an address's last owner is not stored: it would suggest opening another
-  // application.
+  // Do not store an attempt that was meant for an address's previous owner: it would suggest granting access to the new
+  // owner.
   isTransient: (record, { departed }) => departureMeant(record, departed) !== undefined,
 };
 
@@ -102,7 +102,7 @@ const byFormerAddress = cached((departed: readonly Departure[]) =>
 function departureMeant(record: DenialRecord, departed: readonly Departure[]): Departure | undefined {
   const { client, server: owner, to, lastMs } = record;
   const wasMeantFor = ({ server, network, atMs }: Departure): boolean => {
-    // A successor with a stricter label is what the client meant.
+    // If the new owner is the same service, the client meant that one, and its stricter label causes a real denial.
     const isSuccessor = owner !== null && identityName(owner) === identityName(server);
     const isSoonAfter = lastMs > atMs - IDENTIFICATION_MS && lastMs < atMs + STRAGGLER_MS;
     if (client === null || isSuccessor || !isSoonAfter) return false;
@@ -111,7 +111,7 @@ function departureMeant(record: DenialRecord, departed: readonly Departure[]): D
   return byFormerAddress(departed).get(to)?.findLast(wasMeantFor);
 }
 
-/** The record with the server's present label; null if the attempt is no matter of the policy any more. */
+/** The record with the server's present label; null if the policy no longer denies the attempt. */
 function reconsider(known: DenialRecord, { networks }: PolicyOwners, isRecent: boolean): DenialRecord | null {
   const network = networks.find(({ id }) => id === known.network);
   if (network === undefined) return null;

@@ -1,6 +1,7 @@
 /**
- * Keeps the kernel's tables for networks with a policy up to date. They stay when the agent stops. If they are
- * refused they are removed, which closes the networks that enforce theirs (restriction-tables.ts).
+ * Keeps the kernel's tables for networks with a policy up to date. They stay when the agent stops. If nft rejects an
+ * update, the tables are removed, and restriction-tables.ts then blocks all traffic on the networks with an enforced
+ * policy.
  */
 
 import { isDeepStrictEqual } from 'node:util';
@@ -43,10 +44,13 @@ export interface EnforcerOptions {
 
 type Obstacle = FactsOf<'policy-outdated'>['cause'];
 
-/** How long a new container's rules wait for other hosts to confirm it. That saves a write, and its first datagrams. */
+/**
+ * How long a new container's rules wait for other hosts to confirm its identity. That saves a second write, and avoids
+ * dropping its first datagrams.
+ */
 const CONFIRMATION_MS = 150;
 
-/** Stands in for refused tables. The earlier ones might permit what has been revoked. */
+/** Replaces the tables if nft rejects an update. The earlier tables might permit what has been revoked. */
 const NOTHING_PERMITTED: readonly Table[] = [];
 
 const cachedPolicyTables = cached(policyTables);
@@ -81,7 +85,7 @@ export class Enforcer implements Feature {
     this.#writer = new Worker({
       run: () => this.#write(),
       intervalMs: COLLECT_MS,
-      // After a bug, the tables may still permit what has been revoked.
+      // A bug is not just logged, because the tables might then still permit what has been revoked.
       onError: unlessBug((error) => log.warn('policy-not-applied', messageOf(error))),
     });
   }
@@ -89,7 +93,7 @@ export class Enforcer implements Feature {
   /** Why the kernel lacks the rules for one of these networks or its containers; null if it has them all. */
   failureOn(networkIds: readonly string[]): Problem | null {
     if (this.#obstacle !== null) return problem('policy-outdated', { cause: this.#obstacle });
-    // Without a policy, a refusal means that the tables of the last one stay.
+    // Report nft's error even if no network has a policy: the tables of the last policy are then still in the kernel.
     const error = this.#tables.claim.error ?? (this.#networks?.length ? this.#writer.error : null);
     if (error !== null) return problem('policy-not-applied', { reason: messageOf(error) });
     const unbound = this.#bindings.unbound.filter(({ networkId }) => networkIds.includes(networkId));
@@ -105,7 +109,7 @@ export class Enforcer implements Feature {
   }
 
   update(catalog: Catalog): void {
-    // Until then, the tables of the previous agent know more than this one.
+    // Leave the previous agent's tables in place until this agent has caught up: they are more recent than the catalog.
     if (!catalog.isCaughtUp) return;
     const networks = policyNetworks(catalog);
     this.#obstacle = networks.length === 0 ? null : obstacleIn(catalog);
@@ -153,7 +157,8 @@ export class Enforcer implements Feature {
       enforced.some(({ slice }) => cidrContains(slice, address)),
     );
 
-    // New settings may replace the tables with their records. Otherwise a new container should not wait for those.
+    // New settings may replace the tables, so collect their denials first. Otherwise collect later, to not delay a new
+    // container.
     if (hasNewSettings) await this.denials.collect(allPolicyNetworks(catalog));
     const packetTables = this.#packetTables(catalog);
     await this.#tables.set(
@@ -177,8 +182,8 @@ export class Enforcer implements Feature {
   }
 
   /**
-   * Sends ARP requests for the addresses of new containers. Their own announcements were dropped, so this
-   * host may still send to an address's last owner.
+   * Sends ARP requests for the addresses of new containers. Their own ARP announcements were dropped before they had
+   * rules, so this host may still have the MAC of an address's previous owner.
    */
   #relearnMacs(networks: readonly PolicyNetwork[], added: readonly Binding[]): void {
     try {

@@ -1,14 +1,15 @@
 /**
  * The rules that record the TCP connections that the local containers of an enforced network have opened to other hosts. Pure.
  *
- * A client that also listens on its source port has the same sockets as a server. Once conntrack has lost its connection, only
- * this record keeps the agent from taking it for one (dataplane/firewall/mid-stream/client-evidence.ts).
+ * A client that also listens on its source port has the same sockets as a server. Once conntrack has lost the
+ * connection, only this record keeps the agent from mistaking the client for the server
+ * (dataplane/firewall/mid-stream/client-evidence.ts).
  *
- * Only the container's own SYN with the same addresses and ports creates a record, and a server sends no such SYN. So the
- * server of a forbidden connection cannot use a record to pass for its client. A record also permits nothing by itself: the
- * policy still checks each packet, with that container as the client. The one exception needs a record that outlasts both its
- * connection and a flush, as in a saved ruleset: a connection from that flush with the very same addresses and ports then
- * counts as the recorded one.
+ * Only the container's own SYN with the same addresses and ports creates a record, and a server sends no such SYN. So
+ * the server of a forbidden connection cannot use a record to pass for its client. A record also permits nothing by
+ * itself: the policy still checks each packet, with that container as the client. There is one gap: if an old record
+ * comes back after a flush, as from a saved ruleset, a connection opened during that flush with the very same addresses
+ * and ports counts as the recorded one.
  */
 import { OPENED_SETS, RECORDS_MAX } from '../../dataplane/firewall/rules/common/mid-stream.ts';
 import { nftName } from '../../linux/firewall/interface-names.ts';
@@ -27,8 +28,8 @@ const FROM_SERVER = 'ip daddr . ip saddr . tcp dport . tcp sport';
 const LINGER = '2s';
 
 /**
- * The set of a network's opened connections. Each network has its own, so that its records go when it is no
- * longer enforced, and no rule would end them.
+ * The set of a network's opened connections. Each network has its own, so that its records are deleted with the set
+ * when the policy is no longer enforced: no rule would then be left to expire them.
  */
 export function openedSet(networkId: string): NamedSet {
   const type = 'ipv4_addr . ipv4_addr . inet_service . inet_service';

@@ -20,9 +20,7 @@ export interface PolicyNetwork extends NetworkWithSlice {
   readonly closures?: readonly Closure[];
 }
 
-/**
- * The networks with a policy that are routed on this host. The range of another may belong to the host's LAN.
- */
+/** The networks with a policy that this host routes. The range of any other network may belong to the host's LAN. */
 export function policyNetworks(catalog: Catalog): readonly PolicyNetwork[] {
   return allPolicyNetworks(catalog).filter(({ id }) => catalog.settings.policedNetworks.includes(id));
 }
@@ -74,7 +72,7 @@ const peerFilter = cached((network: NetworkWithSlice) =>
     const accepted = new Set(grants.map(({ selector }) => selector));
     const isClient = (remote: ContainerIdentity): boolean =>
       selectorsOf(remote).some((selector) => accepted.has(selector));
-    // The network's own list needs no entry for a server.
+    // Ignore the network-wide `--allow-from` here: its rules match any server, and need no server addresses.
     const isServer = (remote: ContainerIdentity): boolean =>
       ownGrants(remote).some(({ selector }) => localSelectors.has(selector));
     return cached((remote: Identities) => remote.filter((each) => isClient(each) || isServer(each)));

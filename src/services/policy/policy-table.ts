@@ -131,7 +131,7 @@ function networkChains(network: PolicyNetwork): readonly Chain[] {
     `ip daddr != ${range} accept`,
     ...closing.jumps,
     ...(policy === 'enforce' ? [opening.jump] : []),
-    // The mark leaves this chain only on packets that are not dropped below.
+    // The mark can be set in advance, because every packet that must not pass is dropped below.
     setMark(MARKS.permitted),
     ...asRequest('ct direction original'),
     ...asReply('ct direction reply'),
@@ -143,10 +143,12 @@ function networkChains(network: PolicyNetwork): readonly Chain[] {
     `ct status dnat ct original ip daddr != ${range} accept`,
     `jump ${unclear.name}`,
     `ct direction original jump ${ATTEMPT_RECORD.chain.name}`,
-    // A rejection would fail a client that has just started, and relies on its repeated SYN.
+    // Drop rather than reject: a client that has just started may not have its rules yet, and succeeds by repeating its
+    // SYN.
     ...(policy === 'enforce' ? ['drop'] : []),
   ]);
-  // A grant for all ports lets a server's packet pass as a request. Its client must then be permitted too.
+  // Checks connections that conntrack picks up mid-stream. With a grant for all ports, a server's packet could pass as
+  // a request, so its receiver must be a permitted client too.
   const resumed = regularChain(`tsf-resumed-${id}`, [
     `${isGateway('ip saddr', range)} accept`,
     `${isGateway('ip daddr', range)} accept`,

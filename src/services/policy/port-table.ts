@@ -90,8 +90,9 @@ function bindingRules(
       'ether saddr @tsf-macs drop',
       'ip saddr @tsf-addresses drop',
       'arp saddr ip @tsf-addresses drop',
-      // Without a response to ARP, it queues its first packets instead of losing them. But after three requests
-      // its kernel would fail them with "No route to host", so the third gets a response, and TCP keeps retrying.
+      // Drop early ARP requests, so that the container queues its first packets instead of losing them. After three
+      // requests its kernel would fail them with "No route to host", so the third gets a response, and TCP keeps
+      // retrying.
       `arp daddr ip @tsf-ranges arp daddr ip != @tsf-host ${IS_EARLY_ARP_REQUEST} drop`,
       'ip daddr @tsf-ranges ip daddr != @tsf-host drop',
       // The host takes a frame with VLAN 0 as untagged, but the rules above would not.

@@ -27,7 +27,7 @@ export const policyProblems: (catalog: Catalog) => readonly Problem[] = cached((
 });
 
 function unmatchedOn({ hosts }: Catalog, network: NetworkWithSlice): readonly Problem[] {
-  // The container may be on a host that is off, which is reported by itself.
+  // While a host is off, an unmatched entry may name one of its containers. That host is reported separately.
   const isComplete = hosts.every(({ liveness, identities }) => liveness === 'up' || identities.length > 0);
   const all = unmatchedOnNetwork(network, hosts);
   const unmatched = isComplete ? all : all.filter(({ nearest }) => nearest !== null);

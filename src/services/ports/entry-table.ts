@@ -1,6 +1,6 @@
 /**
- * Describes the nftables table with which an entry host sends new connections to the transit address of a
- * target. Pure.
+ * Describes the nftables table with which an entry host, where outside clients connect to a forwarded port, sends new
+ * connections on to a target host. A transit address is a target's address in the tunnel between the two. Pure.
  */
 
 import { numbersText, type PortRange } from '../../config/ports.ts';

@@ -1,6 +1,6 @@
 /**
- * Queries target hosts for why they are not ready. Their lists have only a state, which every release can
- * read.
+ * Queries the target hosts of forwarded ports for why they are not ready. What they announce has only a state and no
+ * cause, so that every release can read it.
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';

@@ -1,7 +1,7 @@
 /**
- * Keeps an entry host's table and the conntrack entries of forwarded ports up to date. Both stay in the
- * kernel when the agent stops. The tunnel between entries and targets depends on no container, and is part of
- * the data plane.
+ * Keeps the nftables table and the conntrack entries of forwarded ports up to date on an entry host, where outside
+ * clients connect. Both stay in the kernel when the agent stops. The transit tunnel from entry hosts to target hosts
+ * depends on no container, and is part of the data plane.
  */
 
 import { isDeepStrictEqual } from 'node:util';
@@ -140,7 +140,8 @@ export class Forwarder implements Feature {
   }
 
   update(catalog: Catalog): void {
-    // The table of the previous agent is more recent than what this one knows before it has caught up.
+    // Leave the previous agent's table in place until this agent has caught up: the table is more recent than the
+    // catalog.
     if (!catalog.knowsCluster || !catalog.isCaughtUp) return;
     const wasIdle = this.#catalog !== null && this.#catalog.settings.ports === undefined;
     this.#catalog = catalog;
@@ -158,7 +159,7 @@ export class Forwarder implements Feature {
     return this.#writer.error === null;
   }
 
-  /** Probes the targets now, so that `statuses` are current. Throws the bug that keeps them outdated. */
+  /** Probes the targets now, so that `statuses` are current. If a bug has stopped the last write, throws its error. */
   async verify(): Promise<void> {
     for (const source of [this.#watch, this.#faultPoll]) {
       await this.flush();
@@ -197,7 +198,7 @@ export class Forwarder implements Feature {
 
   async #write(): Promise<void> {
     const { nodeId, agentPort, dataPlane, nat } = this.#options;
-    // A host that joins must not lose its own ports for a moment.
+    // Wait for the NAT rules. Otherwise a joining host would briefly forward ports that it uses itself.
     await nat.awaitFirstRead();
     const { snapshot, hasTransit } = dataPlane;
     const catalog = this.#catalog;

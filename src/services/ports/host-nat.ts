@@ -17,8 +17,8 @@ export interface HostNat {
 }
 
 /**
- * The result for a host without NAT. It also stands for rules that cannot be read, which count against no
- * port.
+ * The result for a host without NAT. It is also used if the rules cannot be read, so that no port is reported as
+ * faulty.
  */
 export const NO_NAT: HostNat = { ports: [], undelivered: [] };
 
@@ -61,7 +61,10 @@ export function hostNat(
   return { ports: external, undelivered };
 }
 
-/** Widens the rules that accept only some remote clients to all, because such a port serves those for whom it is meant. */
+/**
+ * Widens the rules that accept only some remote clients to accept all, so that a deliberately limited port counts as
+ * served.
+ */
 function forAnyClient(
   tables: ReadonlyMap<string, ChainTable>,
   own: readonly Address[],

@@ -1,6 +1,7 @@
 /**
- * Decides whether another program's NAT rule applies to external clients of this host's own addresses. One for a LAN, a bridge
- * or some sources does not, and neither does one that depends on a set or a mark: it must not stop a forwarded port. Pure.
+ * Decides whether another program's NAT rule applies to external clients of this host's own addresses. A rule for a
+ * LAN, a bridge or some sources does not, nor does a rule that depends on a set or a firewall mark. Such rules must not
+ * count as a conflict with a forwarded port. Pure.
  */
 
 import { includesAddress } from '../../dataplane/firewall/inspection/packet-match.ts';
@@ -65,7 +66,8 @@ export function admitsExternalClients(
       return holds((type) => type === 'unicast');
     case 'mark':
     case 'connectionMark':
-      // A rule may exempt marked packets. If it exempts the mark 0, it selects them.
+      // A rule that only exempts marked packets still applies. A rule that exempts the mark 0 applies only to marked
+      // packets.
       return isNegated && holds((mark) => Number.parseInt(mark, 16) === 0);
     default:
       return true;

@@ -33,10 +33,7 @@ export interface NatWatchOptions {
   readonly onError: (error: unknown) => void;
 }
 
-/**
- * Reads the host's NAT rules once. Rules that cannot be read count against no port; the firewall reports that
- * failure.
- */
+/** Reads the host's NAT rules once. Unreadable rules count as no NAT; the firewall reports that failure. */
 export async function readHostNat(
   tables: ForeignTables,
   kernel: NatWatchOptions['kernel'],

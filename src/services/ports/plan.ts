@@ -29,7 +29,7 @@ export interface PortPlan {
   /** The host's own uses of the port that stay as they are, and those that lose their clients. */
   readonly kept: readonly PortUse[];
   readonly overridden: readonly PortUse[];
-  /** One forward for each part of the range that is not kept. */
+  /** One forward for each part of the port range that is not in `kept`. */
   readonly forwards: readonly Forward[];
 }
 
@@ -59,7 +59,8 @@ function planPort(
     isRetried: targets.length > 1 && targets.some(isServing),
   };
 
-  // Nobody has checked a host that joins under `all`. On a named entry, no user may take a port by listening on it.
+  // With entry hosts `all`, a local use wins, because a host that joins later was never checked for clashes. On a named
+  // entry host the forward wins, so that no user can take the port by listening on it.
   const clashes = clashesWith(port, uses, isTarget(port, nodeId));
   const kept = clashes.filter(({ by }) => port.on === 'all' || by === 'the cluster');
   return {

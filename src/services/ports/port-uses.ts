@@ -29,8 +29,8 @@ export interface PortUsers {
 }
 
 /**
- * All uses of ports on this host. A socket or NAT rule on a port of the cluster or of a container counts as
- * theirs. Docker's rule shows a container that is not known yet.
+ * All uses of ports on this host. A socket or NAT rule on a port of the cluster or of a container is not listed again.
+ * A NAT rule of Docker counts as a container, because it may belong to a container that is not known yet.
  */
 export function portUses({ cluster, containers, nat, sockets }: PortUsers): readonly PortUse[] {
   const uses = [

@@ -66,9 +66,9 @@ function isSubstitute({ host, state }: Target): boolean {
 }
 
 /**
- * The groups of targets, best first. The first that has a target gets the connections. The last ones are
- * tried because what is known of them may be outdated, and a target without a container refuses by itself. An
- * unhealthy or stopping container is in no group.
+ * The groups of targets, best first. The first non-empty group gets the connections. The last groups are still tried
+ * because their state may be outdated, and a target without a container just refuses the connection. A target whose
+ * container is unhealthy or stopping is in no group.
  */
 const PREFERENCES: readonly ((target: Target) => boolean)[] = [
   (target) => isSubstitute(target) && target.host.liveness === 'up',

@@ -171,7 +171,7 @@ function show(next: Route): void {
     (opener as HTMLElement | null)?.focus({ preventScroll: true });
 }
 
-/** Follows the server while the page is visible. A hidden page has no request open, so the agents read nothing. */
+/** Polls the server only while the page is visible, so that a hidden page causes no load on the agents. */
 function followWhileVisible(): void {
   following.abort();
   opened.polling?.abort();

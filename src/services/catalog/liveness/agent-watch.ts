@@ -34,8 +34,8 @@ export function watchAgents(
     if (!current?.state || nowMs < nextCheckMs) return;
     const { names, labels, ports } = current.state;
     const hosts = [...new Set([...names.keys(), ...labels.keys(), ...ports.flatMap(({ to }) => to)])];
-    // Every learner asks about every other, so the leader's load stays the same only if the pause grows with
-    // the square of the number of hosts.
+    // Every learner asks the leader about every other host, so the leader's load stays the same only if the pause grows
+    // with the square of the number of hosts.
     nextCheckMs = nowMs + CHECK_MS * ((hosts.length / ADDRESS_LOOKUPS_MAX) ** 2 - 1);
     const running = await agentsRunning(current, hosts, signal);
     const missing = hosts.filter((host) => running.get(host) === false);
@@ -48,8 +48,8 @@ export function watchAgents(
 }
 
 /**
- * Whether this host or the leader is connected to the agent of each of `hosts`. Learners have no connection
- * to each other, so without a response from the leader they get no entry for another learner.
+ * Whether this host or the leader is connected to the agent of each of `hosts`. Learners have no connection to each
+ * other, so if the leader does not respond, a learner's result has no entry for other learners.
  */
 export async function agentsRunning(
   replica: WatchingReplica,

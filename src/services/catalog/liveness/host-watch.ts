@@ -1,4 +1,4 @@
-/** Gathers the evidence for each host's liveness: paths, sessions, the leader's view, and a direct query. */
+/** Gathers the evidence for each host's liveness: path probes, agent sessions, the leader's view, and a direct query. */
 import type { ListExchange } from '../../../cluster/lists/list-exchange.ts';
 import { type Lease, subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
@@ -45,11 +45,11 @@ export class HostWatch implements AsyncDisposable {
   readonly #querier: Worker;
   readonly #timer: Worker;
   readonly #confirmed = new Set<NodeId>();
-  /** When each confirmation lapses; infinite while the host has a session or sends its list. */
+  /** When each host drops out of `#confirmed`; infinite while it has a session or sends its container list. */
   readonly #lapsesAtMs = new Map<NodeId, number>();
   #unreachable: ReadonlySet<NodeId> = new Set();
   #gone: ReadonlySet<NodeId> = new Set();
-  /** The hosts whose agent or list is unverified, with the time of their next query. */
+  /** The hosts whose agent or container list needs a direct query to verify it, with the time of their next query. */
   #unverified = new Map<NodeId, number>();
   #queryPauseMs = QUERY_PAUSE_MS;
   #outdated: ReadonlySet<NodeId> = new Set();
@@ -112,8 +112,9 @@ export class HostWatch implements AsyncDisposable {
   }
 
   /**
-   * Withdraws the confirmation of a host's agent once it has been out of contact for longer than a restart. A
-   * host that drops pings has no path that could go down, and the leader may be slow or missing.
+   * Stops counting a host's agent as running once it has been out of contact for longer than a restart takes. Other
+   * evidence may never come: a host that drops pings has no path that could go down, and the leader may be slow or
+   * missing.
    */
   #followContact(host: NodeId, isInContact: boolean, nowMs: number): void {
     const lapsesAtMs = this.#lapsesAtMs.get(host);
@@ -126,9 +127,9 @@ export class HostWatch implements AsyncDisposable {
   }
 
   /**
-   * What is known of a host's agent. A list that arrives through a voter confirms only a host without
-   * containers, which attracts no requests: the voter's session with the host outlasts a power cut by many
-   * seconds.
+   * What is known of a host's agent. A container list relayed by a voter is weak evidence, because the voter's session
+   * with the host outlasts a power cut by many seconds. So it suffices only for a host without containers, to which no
+   * traffic is sent.
    */
   #agentEvidence(host: NodeId, isInContact: boolean): HostEvidence['agent'] {
     if (this.#gone.has(host) && !isInContact) {
@@ -146,7 +147,7 @@ export class HostWatch implements AsyncDisposable {
     this.#unreachable = unreachable;
     for (const [host, { path }] of evidence) {
       if (path === 'down' || path === 'never-replied') unreachable.add(host);
-      // Probes that have never had a reply say nothing against a session.
+      // Do not report a host that has never replied to probes: it may just drop them, while its session works.
       const hasChanged = path !== 'never-replied' && unreachable.has(host) !== before.has(host);
       if (hasChanged) this.#options.onReachability(host);
     }

@@ -25,11 +25,11 @@ export interface HostEvidence {
    * for longer than a restart.
    */
   readonly agent: 'confirmed' | 'unconfirmed' | 'gone';
-  /** The version of the host's list while its changes arrive here; otherwise null. */
+  /** The version of the host's container list while this host receives its changes; otherwise null. */
   readonly listVersion: string | null;
 }
 
-/** How long a host that has returned still counts as lost, unless its list arrives. */
+/** How long a host that has returned still counts as lost, unless its current container list arrives. */
 const RETURN_MS = {
   /** The list is due, unless the agent is too old to send one. */
   agentRuns: 30_000,
@@ -47,8 +47,9 @@ export function isRunning(liveness: Liveness): boolean {
 }
 
 /**
- * Whether a lost host's list is unusable even as a last resort, because packets will reach it again before its list
- * arrives. A host that has never replied to a probe may be reachable all along.
+ * Whether a lost host's containers must not be used even as a last resort: packets would reach the host again before
+ * its current container list arrives, and the addresses may have changed hands. False for a host that has never replied
+ * to a probe, because it may have been reachable all along.
  */
 export function isOutdated(liveness: Liveness, { path, listVersion }: HostEvidence): boolean {
   if (liveness !== 'lost') return false;
@@ -89,8 +90,8 @@ export class LivenessTracker {
   }
 
   /**
-   * Whether a host has returned with the list that it had before. Either the list has not changed, or the
-   * session is stuck.
+   * Whether a host has returned with the same container list as before its absence. Either the list has not changed, or
+   * the session that carries it is stuck.
    */
   hasUnverifiedList(host: NodeId): boolean {
     const absence = this.#absences.get(host);
@@ -126,7 +127,7 @@ export class LivenessTracker {
         this.#absences.set(host, { listVersion, hadAgent: agent === 'confirmed', ...AWAY });
       return liveness;
     }
-    // Whatever arrives after a break in the exchange is current.
+    // Once the host's list has stopped arriving, any list that arrives later is current, even with the same version.
     if (listVersion === null) absence.listVersion = null;
     if (liveness === 'lost') {
       Object.assign(absence, AWAY);

@@ -8,8 +8,8 @@ const COMPOSE = 'com.docker.compose';
 export const COMPOSE_SERVICE: string = `${COMPOSE}.service`;
 
 /**
- * Whether a project should keep a name after its container is gone. No other project will get a name that was
- * generated.
+ * Whether a name stays reserved for its project after the container is gone. Generated names need not, because no other
+ * project will get them.
  */
 export function isOwnable(project: string | null, name: string): boolean {
   return (

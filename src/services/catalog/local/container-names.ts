@@ -77,9 +77,9 @@ function aliasesOf({ aliases }: EngineEndpoint, container: EngineContainer): rea
 }
 
 /**
- * The aliases that a user has chosen. Compose adds the names of the container and its service, and Docker
- * before 26 `--hostname`. Those are often named after a public site, which they must not hide from other
- * applications.
+ * The aliases that a user has chosen. Leaves out the names of the container and its service, which Compose adds, and
+ * `--hostname`, which Docker before 26 adds. These often equal a public site's name, and must not hide that site from
+ * other applications.
  */
 function chosenAliases({ aliases }: EngineEndpoint, container: EngineContainer): readonly string[] {
   const isOlderDocker = aliases.includes(shortIdOf(container));

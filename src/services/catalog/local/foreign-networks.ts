@@ -1,6 +1,6 @@
 /**
- * Lets DNS serve containers that are also on a foreign network, such as their Compose project's own, through
- * which their queries may leave. Pure.
+ * Lets DNS serve containers that are also on a foreign network, meaning one outside the cluster, such as their Compose
+ * project's own. Their queries may leave through that network. Pure.
  *
  * Docker before 28, or with `dns` set, sends queries along the container's default route. Podman's DNS server
  * listens on each bridge, and a container uses any of them. There the agent sees a query before the runtime

@@ -32,7 +32,10 @@ interface RuntimeView {
   readonly containers: readonly EngineContainer[];
 }
 
-/** How often it is checked whether containers still run without Docker, which takes longer to start again. */
+/**
+ * The interval at which bridges are checked for containers while Docker is down. It is shorter than a restart of
+ * Docker.
+ */
 const DEPARTURE_MS = 200;
 
 export class HostContainers implements AsyncDisposable {

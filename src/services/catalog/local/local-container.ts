@@ -27,7 +27,10 @@ export interface Client {
   readonly hasDockerNames: boolean;
   /** The container names that its `--link` aliases stand for. */
   readonly links: ReadonlyMap<string, string>;
-  /** The identity of its packets, which for a sidecar is its owner's. Left out if the runtime has not described it. */
+  /**
+   * The identity that policies see on its packets; a sidecar has that of its namespace's owner. Left out if not yet
+   * known.
+   */
   readonly sendsAs?: Omit<ContainerIdentity, 'address'>;
 }
 
@@ -84,10 +87,7 @@ export interface LocalContainer extends Client {
   readonly names: readonly string[];
   /** Its names that are not valid DNS labels. */
   readonly invalidNames: readonly string[];
-  /**
-   * The names that it shows to belong to its project: its aliases, and the Compose services that it depends
-   * on.
-   */
+  /** The names that this container reserves for its project: its aliases, and the Compose services that it depends on. */
   readonly projectNames: readonly string[];
   /**
    * The value of its label `io.tsflannel.service`; null without one, and for a one-off container.

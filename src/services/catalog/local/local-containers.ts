@@ -40,10 +40,7 @@ export function describer(kinds: EndpointKinds): Describer {
   };
 }
 
-/**
- * Describes one container. `owner` has its network namespace, and is the container itself except for a
- * sidecar.
- */
+/** Describes one container. `owner` is the container whose network namespace it uses: itself, unless it is a sidecar. */
 function describe(container: EngineContainer, owner: EngineContainer, kinds: EndpointKinds): LocalContainer {
   const { id, name, labels, details, state } = container;
   const compose = composeOf(labels);
@@ -144,7 +141,10 @@ function listingOf(container: EngineContainer, owner: EngineContainer, kinds: En
   };
 }
 
-/** The service that a label names; null if it is invalid. Of the container's own names, only its Compose service is allowed. */
+/**
+ * The service that a label names; null if the name is invalid, or is one of the container's own names other than its
+ * Compose service.
+ */
 function usableService(
   label: string | null,
   compose: Compose,

@@ -23,7 +23,7 @@ import type { LocalContainer } from './local-container.ts';
  * containers on named networks.
  */
 const FORMER_OWNED_NAMES_MAX = 128;
-/** The part of a host's owned names that named networks may take. */
+/** The most owned names of a host that may be on named networks. */
 const NETWORK_OWNED_NAMES_MAX: number = OWNED_NAMES_MAX / 2;
 
 /**
@@ -84,8 +84,8 @@ const keysWithoutNetwork = cached((container: LocalContainer): readonly OwnedNam
 });
 
 /**
- * The owned names of the shared network, oldest first: those known `before`, and all that this host's
- * containers and the `others` show of the projects that have a container on that network here.
+ * The owned names of the shared network, oldest first: those known `before`, and for each project that has a container
+ * on that network here, all names that it has on this host and on the `others`.
  */
 function projectOwnedNames(
   before: readonly OwnedNameKey[],
@@ -111,8 +111,8 @@ function projectOwnedNames(
     ...new Set([...before, ...present, ...others.flatMap(({ ownedNames }) => ownedNames.filter(isCurrent))]),
   ];
   const former = all.filter((key) => !isCurrent(key)).slice(-FORMER_OWNED_NAMES_MAX);
-  // At the limit, what is known already wins over what other hosts remember, so that the list does not change
-  // forever.
+  // At the limit, prefer names that are already known here to those that other hosts remember. Otherwise the list would
+  // never stop changing.
   const kept = new Set(
     [...new Set([...present, ...all.filter(isCurrent), ...former])].slice(0, OWNED_NAMES_MAX),
   );

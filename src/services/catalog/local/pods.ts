@@ -6,7 +6,7 @@ import { groupBy } from '../../../lib/collections/group-by.ts';
 import type { Attachment, LocalContainer } from './local-container.ts';
 
 export function mergePods(containers: readonly LocalContainer[]): readonly LocalContainer[] {
-  // The oldest first, so that a new member does not take the pod from another's service.
+  // The oldest member comes first, so that a new member cannot replace the pod's service with its own.
   const members = containers.filter(({ pod, isRunning }) => pod !== undefined && isRunning).toReversed();
   if (members.length === 0) return containers;
   const byPod = groupBy(members, ({ pod }) => pod);

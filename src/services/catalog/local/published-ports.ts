@@ -1,4 +1,7 @@
-/** What this host tells the entry hosts about the ports that are forwarded to it. Pure. */
+/**
+ * The state of the ports forwarded to this host, as announced to the entry hosts, which receive the outside traffic.
+ * Pure.
+ */
 
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import {
@@ -32,7 +35,10 @@ interface Finding {
   readonly container?: string;
 }
 
-/** What a target host announces for each cause. Agents of every release avoid a port that it leaves out. */
+/**
+ * The state that this host announces for each cause. With null the port is left out, so entry hosts of any release
+ * avoid it.
+ */
 export const ANNOUNCED_STATE: Readonly<Record<Finding['cause'], Publication['state'] | null>> = {
   ready: 'ready',
   partial: 'partial',

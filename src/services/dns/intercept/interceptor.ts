@@ -1,9 +1,9 @@
 /**
- * The kernel's side of DNS: keeps the table of ruleset.ts and its heartbeat, receives the queries that it takes, and sends
- * responses in the name of the resolver that was asked.
+ * The kernel's side of DNS: maintains the nftables table of ruleset.ts, sends it heartbeats, receives the queries that
+ * it intercepts, and sends responses from the address of the resolver that was asked.
  *
- * The socket that receives the queries is in the descriptor store. Between two agents they wait in it, and the next agent
- * leaves them and the table alone until it knows the containers.
+ * The socket that receives the queries is kept in systemd's descriptor store. During an agent restart, queries wait in
+ * that socket, and the next agent touches neither them nor the table until it knows the containers.
  */
 
 import { randomInt } from 'node:crypto';
@@ -86,7 +86,7 @@ interface FamilyEntry {
   diversions: readonly Diversion[];
 }
 
-/** The interval of heartbeats: at most a third of the time for which one keeps the set `alive` filled. */
+/** The interval of heartbeats: at most a third of the timeout of the nftables set `alive`, which each one refreshes. */
 const HEARTBEAT_MS = 500;
 const RETRY_MS = 5_000;
 /** The wait at shutdown for queries that the kernel has already passed to us. */
@@ -173,8 +173,8 @@ export class Interceptor implements AsyncDisposable {
   }
 
   /**
-   * Closes the sockets. Unless another agent may follow, first releases the names that may not be the cluster's to
-   * their resolvers.
+   * Closes the sockets. Unless another agent may follow, first tells the table to stop intercepting the names that may
+   * not be the cluster's.
    */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#heartbeat.close();
@@ -213,7 +213,8 @@ export class Interceptor implements AsyncDisposable {
       const [tables = [], ...fallbacks] =
         tableOf === null ? [] : diversions.map((each) => [tableOf(family, each)]);
       await claim.set(tables, ...fallbacks);
-      // In a user namespace the refusal is the kernel's policy. Elsewhere it may pass, and the claim tries again.
+      // The kernel has refused `rewrite`. In a user namespace that is permanent, so stop trying. Elsewhere it may be
+      // temporary.
       if (claim.choice === 1 && isInUserNamespace()) {
         entry.diversions = diversions.slice(1);
         await claim.set(fallbacks[0] ?? []);
@@ -245,7 +246,10 @@ export class Interceptor implements AsyncDisposable {
     }
   }
 
-  /** Starts to receive the samples. They only serve diagnosis, so DNS works on if another program reads their group. */
+  /**
+   * Starts to receive sampled queries. They only serve diagnosis, so it is no error if another program has their nflog
+   * group.
+   */
   #readSamples(): void {
     try {
       this.#samples ??= this.#options.system.openPacketLog(

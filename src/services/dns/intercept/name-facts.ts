@@ -1,4 +1,7 @@
-/** What the catalog and recent queries say about each name. outage-actions.ts draws the conclusions. Pure. */
+/**
+ * Collects what the catalog and recent queries say about each DNS name. outage-actions.ts decides from that what to
+ * intercept. Pure.
+ */
 import {
   isShortId,
   nameOfKey,
@@ -17,7 +20,7 @@ import type { Usage } from '../usage.ts';
 export type FactKind =
   /** A container or a service has the name on `network`. */
   | 'running'
-  /** A host remembers the name for `network`. */
+  /** A host has reserved the name on `network`, also for a container that is stopped or removed. */
   | 'owned'
   /** A `--link` alias of a local container. */
   | 'link'
@@ -42,7 +45,7 @@ export interface Fact {
   readonly network: string | undefined;
 }
 
-/** Which names are listed. */
+/** Which names the kernel's interception table lists. */
 export interface Coverage {
   /** Whether all names are listed; false if the cluster has too many. */
   readonly isComplete: boolean;
@@ -123,7 +126,7 @@ export function usageFacts(
   // Sorted, because each lookup changes the order of these names.
   const answered = usage.answered.keys().toSorted();
   const passedOn = usage.passedOn.keys().toSorted();
-  // Docker's names with a dot are never held.
+  // Skip aliases with a dot and NAME.NETWORK: their queries are never held back while no agent runs.
   const inUse = isComplete
     ? []
     : answered.filter((name) => !name.includes('.') || resolveDotted(directory, name));

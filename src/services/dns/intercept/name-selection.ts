@@ -33,8 +33,8 @@ type Source = ReadonlyMap<number, readonly Fact[]>;
 
 export interface NameSelection {
   /**
-   * The outage action of each name, in shards. If one shard holds a name that another releases, the kernel
-   * holds it.
+   * What happens to each name's queries while no agent runs, in shards. If shards disagree on a name, `held` wins over
+   * `released`.
    */
   readonly shards: readonly ReadonlyMap<string, OutageAction>[];
   readonly coverage: Coverage;

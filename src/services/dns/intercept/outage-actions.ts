@@ -1,4 +1,7 @@
-/** Decides from the facts about names which of them the kernel lists, and what happens to each while no agent runs. Pure. */
+/**
+ * Decides which DNS names the kernel intercepts, and each name's outage action: whether its queries are `held`
+ * (discarded, so that clients retry) or `released` to the resolver while no agent runs. Pure.
+ */
 import type { Client, LocalContainer } from '../../catalog/local/local-container.ts';
 import { splitName } from '../../catalog/name-grammar.ts';
 import type { Fact, FactKind } from './name-facts.ts';
@@ -13,8 +16,8 @@ type ClientKind = Pick<Client, 'getsShortNames' | 'isOnNetwork' | 'networks'>;
 export interface Audience {
   readonly all: readonly ClientKind[];
   /**
-   * The clients whose queries Docker forwards. The kernel cannot tell them apart, nor Docker from other programs
-   * of root.
+   * The clients whose queries Docker forwards. The kernel cannot tell them apart, nor tell Docker from other programs
+   * run by root.
    */
   readonly forwarded: readonly ClientKind[];
 }
@@ -66,7 +69,8 @@ export function outageActionsOf(
         return network === undefined || isForeign(name) ? null : held(name, true);
       case 'link':
         return held(name, servesOthers(name));
-      // A project's name is denied while its service is stopped, and must not go to a machine of the LAN.
+      // A project's name gets NXDOMAIN while its service is stopped, and must not resolve to a machine of the LAN
+      // instead.
       case 'local-project':
         return held(name, true);
       case 'host':

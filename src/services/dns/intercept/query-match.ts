@@ -16,7 +16,10 @@ const NAME_AT = 20;
 const PIECE_BYTES = 16;
 /** The length of the shortest name. */
 const START_BYTES = 3;
-/** The positions among the rules for the cluster's domain at which a query leaves if it is too short, as most are. */
+/**
+ * The indexes of the `matchDomain` rules before which a length check lets short queries, which are most, leave the
+ * chain.
+ */
 const LENGTH_CHECKS: readonly number[] = [1, 4, 8, 16];
 const CASE_BIT = 0x20;
 const LABEL_LENGTH_MAX = 63;

@@ -4,8 +4,9 @@
  * The kernel copies such a query to the agent and discards it. Every other query is left alone, so it takes the route, NAT
  * and interface that it would take without this table. Nothing listens on a port, and rules for INPUT do not apply.
  *
- * The agent's heartbeat packets fill the sets `alive` and `recent`. Without an agent, a query that can only be ours is still
- * discarded for a while: clients retry a lost query, but they cache the denial that their resolver would send.
+ * The agent's heartbeat packets fill the sets `alive` and `recent`. Without an agent, a query that can only be for the
+ * cluster is still discarded for a while: clients retry a lost query, but would cache the NXDOMAIN that their resolver
+ * sends.
  */
 
 import { BRIDGE_PREFIX, bridgeOf } from '../../../cluster/state/networks/named-network.ts';
@@ -43,8 +44,8 @@ import {
 } from './query-match.ts';
 
 /**
- * The nflog group of DNS queries. It differs from the 6473 of version 0.2.0, which after a downgrade could not
- * bind a group that a stored socket holds.
+ * The nflog group of DNS queries. It differs from the 6473 of version 0.2.0: after a downgrade, that version could not
+ * bind its group while a socket in systemd's descriptor store still held it.
  */
 export const LOG_GROUP = 6474;
 /** The group of the copies of queries for other short names. These queries go on to their resolver. */
@@ -73,7 +74,7 @@ const SENDERS_MAX = 4_096;
 const BEATS_MAX = 16;
 const DOMAIN_MATCH = matchDomain('tsf-take');
 const UNLISTED_CHAIN = regularChain('tsf-unlisted', matchShortNames('tsf-sample'));
-/** Takes every `tasks.NAME`, because a first replica looks up that name before any list could have it. */
+/** Intercepts every `tasks.NAME`, because a service's first replica looks it up before the table could list that name. */
 const TASKS_CHAIN = regularChain('tsf-tasks', matchSecondLabel(TASKS, 'tsf-released'));
 
 /** What happens to queries for a name in the 30 seconds after the agent has gone. */
@@ -98,7 +99,10 @@ export interface Interception {
   readonly takesAll: boolean;
   /** The containers that get no short names, such as DNS servers. Their queries are never held. */
   readonly dnsServers: readonly Ip[];
-  /** The containers in `subnets` that are on no network of the cluster. Only our domain is taken from them. */
+  /**
+   * The containers in `subnets` that are on no network of the cluster. Only their queries for our domain are
+   * intercepted.
+   */
   readonly nonMembers: readonly Ip[];
   /** Whether queries wait for the next agent. The agent then counts as alive for as long as Docker waits for a response. */
   readonly isQueued?: boolean;
@@ -154,7 +158,8 @@ function namesTable(
   const hasNetworks = networks.length > 0;
   const chains: readonly Chain[] = [
     baseChain('tsf-prerouting', PREROUTING.dns, [
-      // Every packet of the host passes this chain. Most meet no verdict, which would cost them a function call.
+      // Every packet of the host passes this chain. It has no early accept, because a verdict costs each packet a
+      // function call.
       `th dport ${DNS_PORT} ${protocol} udp goto tsf-arrivals`,
       `${protocol} udp ${ip} daddr ${LOOPBACK[family]} goto tsf-arrivals`,
     ]),
@@ -190,7 +195,8 @@ function namesTable(
       name: 'tsf-query',
       rules: [
         'jump tsf-domain',
-        // The agent passes queries on as root and with its own mark, which would change the route and rules of others.
+        // Leave queries of other users, or with a firewall mark, alone. The agent would resend them as root with its
+        // own mark, so other routes and rules would apply.
         `${fromHost} oif != "lo" meta skuid != 0 accept`,
         `${fromHost} oif != "lo" meta mark != ${hex(0)} accept`,
         `${fromContainer} ${ip} saddr @tsf-non-members accept`,

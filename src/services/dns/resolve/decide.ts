@@ -44,7 +44,7 @@ export interface Facts {
   readonly sender: Sender;
   /** Whether Docker has stopped responding, so that waiting for it is of no use. */
   readonly isDockerStuck: boolean;
-  /** Whether one resolver of this host may be forwarding to another a query that the agent has given it. */
+  /** Whether this may be a query that the agent has passed to a local resolver, which is now forwarding it to another. */
   readonly isForwarded: boolean;
   /** Whether the upstream resolver was recently found to lack the name. */
   readonly isUnknownUpstream: boolean;
@@ -66,7 +66,8 @@ export function decide(route: Route, question: Question | null, facts: Facts): O
   const sender = bestKnownSender(route, facts);
   const known = sender === facts.sender ? facts : { ...facts, sender };
   const outcome = question === null ? PASS_ON : byKindOfName(route, question, known);
-  // nginx exits if a name is unknown when it starts.
+  // Wait instead of sending NXDOMAIN for a service whose address is being assigned: nginx exits on an unknown name at
+  // its start.
   if (question && isDenial(outcome) && facts.awaitsAddress(splitName(question.name)[0])) return WAIT;
   if (question && deniesPossibleSender(route, question, known, outcome)) return DROP;
   return mayReachUpstream(route, known) ? outcome : withoutUpstream(outcome, route, known);
@@ -106,7 +107,8 @@ function shortName({ origin }: Route, { name, type }: Question, facts: Facts): O
   const { scope, sender } = facts;
   if (sender.kind === 'pending') return PASS_ON;
   if (sender.kind === 'host') {
-    // A query to another machine may come from a resolver, which would cache the response for its clients.
+    // Resolve only queries to a local resolver. One to another machine may come from a resolver that would cache our
+    // response.
     const usesLocalResolver = origin === 'host-local' && !facts.isForwarded;
     const running = facts.containers.filter(({ isRunning }) => isRunning);
     const targets = usesLocalResolver ? resolveShortForHost(scope, running, name) : null;
@@ -273,8 +275,8 @@ export function mayReachUpstream(
 }
 
 /**
- * The outcome for a sender that is isolated from the resolver that it has addressed: only the cluster's names
- * exist for it.
+ * The outcome for a sender that must not reach the resolver which it has addressed: only the cluster's names exist for
+ * it.
  */
 function withoutUpstream(outcome: Outcome, { from }: Route, { sender, networks }: Facts): Outcome {
   // A container that is not only on internal networks may have a second resolver, which it tries after a failure.

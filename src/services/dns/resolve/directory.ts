@@ -80,7 +80,10 @@ export class Directory {
     return id === undefined ? null : (this.networks.find((network) => network.id === id)?.name ?? id);
   }
 
-  /** The containers and services that have a name. Running replicas with their service's name stand for that service. */
+  /**
+   * The containers and services that have a name. A service is left out if its running replicas have the name
+   * themselves.
+   */
   holdersOf(name: string): readonly Target[] {
     const known = this.#holders.get(name);
     if (known !== undefined) return known;

@@ -11,7 +11,7 @@ import { type Meaning, orNull, type Scope } from './lookup.ts';
 import { resolveQualified, resolveShort, running } from './network-lookup.ts';
 import { namesOf } from './target.ts';
 
-/** A network's id, which the shared one lacks, and the end of its NAME.NETWORK names. */
+/** A network's id (left out for the shared network), and the suffix of its NAME.NETWORK names. */
 export type Suffix = { readonly id?: string; readonly suffix: string };
 
 /**

@@ -44,8 +44,9 @@ export function resolveShortOnShared(scope: Scope, client: Client, name: string)
   if (project !== null && directory.projectHas(project, name)) {
     const own = inProject(targets, project);
     const local = own.filter((target) => hostOf(target)?.isOwn);
-    // Projects on other hosts may have the same name by accident, so a service that has stopped here does not fail over to
-    // them. A query that Docker forwards shows that it has stopped, even before its event has arrived.
+    // Projects on other hosts may have the same name by accident, so a service that has stopped here does not fail over
+    // to them. Docker resolves running local containers itself, so a forwarded query shows the stop even before its
+    // event arrives.
     const staysLocal =
       scope.isLocal(ownedNameKey(project, name)) && (client.hasDockerNames || local.length === 0);
     return staysLocal ? local : own;
@@ -63,9 +64,9 @@ export function resolveDotted(directory: Directory, name: string): Meaning {
 }
 
 /**
- * What a name in our domain means: NAME, NAME.HOST, NAME.PROJECT or NAME.PROJECT.project, each followed by the domain. Where
- * a host and a project have the same name, it is the host's. But a container of that project, which `askingProject` tells,
- * is not led to another project by it.
+ * What a name in our domain means: NAME, NAME.HOST, NAME.PROJECT or NAME.PROJECT.project, each followed by the domain.
+ * If a host and a project have the same name, the host is meant. But if the sender (`askingProject`) is in that
+ * project, it gets only its own project's containers on that host.
  */
 export function resolveInDomain(
   directory: Directory,
@@ -119,7 +120,7 @@ function withoutDrained(targets: readonly Target[]): readonly Target[] {
   return hasSubstitute ? targets.filter((target) => !hostOf(target)?.isDrained) : targets;
 }
 
-/** The targets of a project. Where none is known to be one, those whose project is unknown may be. */
+/** The targets that belong to a project. If none is known to, the targets whose project is unknown. */
 function inProject(targets: readonly Target[], project: string): readonly Target[] {
   const known = targets.filter((target) => projectOf(target) === project);
   return known.length > 0 ? known : targets.filter((target) => projectOf(target) === undefined);

@@ -137,9 +137,9 @@ function soaAbove(name: string): Buffer {
 }
 
 /**
- * The EDNS record of a response. It repeats the cookie of the query's record, which begins at `start`. A
- * client that has had a cookie from its resolver discards responses without one. No server part is invented,
- * because the client would then expect one from its resolver.
+ * The EDNS record of a response. It repeats the cookie of the query's record, which begins at `start`, because a client
+ * that has had a cookie from its resolver discards responses without one. No server cookie is invented, because the
+ * client would then expect one from its resolver.
  */
 function optRecord(query: Buffer, start: number): Buffer {
   const optionsAt = start + OPT_RECORD.length;

@@ -55,8 +55,8 @@ function identityOf(target: Target): object | string {
 }
 
 /**
- * What a short name means to a program of the host. A container on the host's network looks like such a program, so the
- * name is not ours if it would lead one of the host's `containers` away from its own project's service.
+ * What a short name means to a program of the host. A container with `network_mode: host` looks like such a program, so
+ * this returns null if the result would lead one of the `containers` away from its own project's service.
  */
 export function resolveShortForHost(scope: Scope, containers: readonly Client[], name: string): Meaning {
   const forHost = resolveShort(scope, UNLISTED_CONTAINER, name);
@@ -89,7 +89,10 @@ export function hostClientFor(directory: Directory, accessible: readonly string[
   return { ...UNLISTED_CONTAINER, networks: networksMeant(directory, accessible, name) };
 }
 
-/** Whether a name in our domain lies above a name that a container sees. Denying it would deny those too (RFC 8020). */
+/**
+ * Whether a name in our domain is a parent of a name that a container sees. NXDOMAIN would deny the children too (RFC
+ * 8020).
+ */
 export function hasNamesBelow(directory: Directory, client: Client, name: string): boolean {
   const onNamed = client.networks.flatMap((id) => directory.on(id).hosts);
   const hosts = [...sharedPart(directory, client).hosts, ...onNamed.filter((host) => host.containers.length)];
@@ -143,13 +146,13 @@ function holdersOfAnyForm(directory: Directory, lowerCase: string): readonly Tar
   const named = networksMeant(directory, ids, name);
   const inNamed = running(named.flatMap((id) => directory.on(id).holdersOf(label)));
   if (inNamed.length > 0) return inNamed;
-  // Unless a network was meant, a project may have its name.
+  // If the qualifier names no network, it may name a project, so look on every network.
   const others =
     named.length > 0 ? [] : ids.flatMap((id) => running(resolveInDomain(directory.on(id), name)));
   return [...resolveInDomain(directory.shared, name), ...others];
 }
 
-/** The containers that a reading means as one of Docker's own names: ALIAS, ALIAS.NETWORK or NAME.tsflannel. */
+/** The containers that have one of Docker's own forms of name: ALIAS, ALIAS.NETWORK or NAME.tsflannel. */
 function aliasHolders(directory: Directory, { name, scope, qualifier }: Reading): readonly Target[] {
   const isOnShared = scope === 'network' && qualifier === NETWORK_NAME;
   if (isOnShared) return directory.shared.containersNamed(name);
@@ -198,7 +201,10 @@ function hasOwn({ project }: Client, targets: readonly Target[]): boolean {
   return project !== null && targets.some((target) => announcedProject(target) === project);
 }
 
-/** The containers that hold a name on all of several networks, with their addresses on the first. Any other would be a guess. */
+/**
+ * The containers that have a name on all of several networks, with their addresses on the first. Choosing others would
+ * be a guess.
+ */
 function common([first = [], ...others]: readonly (readonly Target[])[]): readonly Target[] {
   return first.filter((target) =>
     others.every((targets) => running(targets).some((other) => isSame(target, other))),

@@ -64,7 +64,8 @@ export function outcomeAfterUpstream(
   response: Buffer | null,
   { sender, directory }: { readonly sender: Sender; readonly directory: Directory },
 ): Outcome {
-  // A resolver must not give a container of a named network what it has cached for the shared network.
+  // Reject a response that gives a container on a named network an address which the resolver has cached for the shared
+  // network.
   const isOnNamed = sender.kind === 'container' && sender.clients.some(({ networks }) => networks.length > 0);
   const shared = (isOnNamed && question && resolveDotted(directory.shared, question.name)) || [];
   const leadsElsewhere = hasAddressOf(

@@ -33,7 +33,10 @@ export interface ResponderOptions {
 /** How long a query waits for Docker to describe its sender. Clients have retried it by then. */
 const HOLD_MS = 5_000;
 const HELD_MAX = 1_024;
-/** How long the resolver has to respond, and how long if the cluster's response is sent in place of a late one. */
+/**
+ * The timeouts for the upstream resolver: the usual one, and the shorter one when the cluster has a response to fall
+ * back on.
+ */
 const RELAY_MS = 5_000;
 const PRIORITY_MS = 1_000;
 /** How long it is remembered that a resolver does not know a name with a dot. */
@@ -139,7 +142,7 @@ export class Responder {
     if (mayYield && question !== null && response !== null) {
       const search = this.#options.isInSearchDomain(query, question.name, searchDomainsOf(sender));
       const isOnLan = await untilAborted(search, deadline(PRIORITY_MS));
-      // The client tries its search domains next.
+      // The name exists in a search domain, so send NXDOMAIN: the client then tries its search domains and finds it.
       if (isOnLan) return this.#carryOut(NXDOMAIN, request);
     }
     this.#carryOut(outcome, request);

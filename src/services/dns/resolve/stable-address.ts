@@ -1,7 +1,7 @@
 /**
- * Gives a short name the address of the service with that name. A service may have the name of its replicas'
- * Compose service. That name is looked up as a name of containers, and only the response to the short name
- * gets the service's address. So the label never changes which application a client reaches. Pure.
+ * Resolves a short name to the stable address of the service with that name. A service may be named like its replicas'
+ * Compose service. The name is first looked up as a container name, and only then are the containers replaced by their
+ * service. So the label `io.tsflannel.service` never changes which application a client reaches. Pure.
  */
 import { isContested } from '../../catalog/services.ts';
 import type { Directory } from './directory.ts';
@@ -13,7 +13,8 @@ export function withStableAddress(
   name: string,
   targets: readonly Target[],
 ): readonly Target[] {
-  // Docker responds with local containers by itself. With Podman the agent must do so, since programs bind to their own name.
+  // Keep local replicas' own addresses, as Docker's DNS does. With Podman the agent responds, and programs bind to
+  // their own name.
   const isRemoteReplica = (target: Target): boolean =>
     containerOf(target)?.service === name && !hostOf(target)?.isOwn;
   const [first] = targets;

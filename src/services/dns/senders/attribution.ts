@@ -1,6 +1,7 @@
 /**
- * Finds out who sent a DNS query. A container's own address tells, except where Docker forwards the query from the host's
- * network namespace: Docker 28 and later always do, and earlier versions for a resolver on loopback. Then QuerySenders tells.
+ * Finds out who sent a DNS query. The source address usually identifies the container. The exception is a query that
+ * Docker forwards from the host's network namespace: Docker 28 and later always do, and earlier versions for a resolver
+ * on loopback. QuerySenders then identifies the container with eBPF.
  */
 
 import { ExpiringMap } from '../../../lib/collections/expiring-map.ts';
@@ -45,7 +46,10 @@ export interface AttributionOptions {
 const RETRIES_MS = 10_000;
 /** How long it is remembered that a container does not listen on port 53. */
 const NO_SERVER_MS = 2_000;
-/** How long a sender may be a stuck container that has just got going, and how long it then counts as something else. */
+/**
+ * How long an unknown sender's queries wait in case it is a stuck container, and how long it is remembered so as not to
+ * wait again.
+ */
 const DESCRIPTION_MS = 2_000;
 const UNDESCRIBED_MS = 600_000;
 const CONTAINERS_MAX = 4_096;
@@ -57,7 +61,7 @@ export class Attribution implements Disposable {
   readonly #options: AttributionOptions;
   #senders: QuerySenders | null = null;
   #recordsSinceMs = Number.POSITIVE_INFINITY;
-  /** A mark that shows whether Docker has started since the recording began. */
+  /** Shows whether Docker has started since QuerySenders began to record senders. */
   #dockerMark: StartMark | null = null;
   #error: unknown = null;
   #containers: readonly LocalContainer[] = [];
@@ -139,7 +143,8 @@ export class Attribution implements Disposable {
     }
     if (this.#options.hasDnsOnBridges()) {
       if (!isCurrent) return { kind: 'pending' };
-      // Other containers' queries were seen under their own address. Stopped ones count: they may be starting right now.
+      // Podman may be forwarding for a container on a foreign network; all other containers' queries arrive under their
+      // own address. Stopped ones count too, because they may be starting right now.
       const unseen = [...this.#byId.values()].filter(({ foreign }) => foreign !== undefined);
       if (unseen.length === 0) return { kind: 'host', isUnsure: false };
       return { kind: 'unknown', clients: [OUTSIDE_CLIENT, ...unseen] };
@@ -174,9 +179,9 @@ export class Attribution implements Disposable {
   }
 
   /**
-   * Whether Docker may still retry a query from before the recording began. A Docker that has started since
-   * has no such query, and must not wait: it lists no container until it has looked up the servers of their
-   * log drivers.
+   * Whether Docker may still retry a query from before senders were recorded. A Docker that has started since has no
+   * such query. Making its queries wait would deadlock: it lists no container until it has resolved the servers of
+   * their log drivers.
    */
   #mayRetryUnrecorded(): boolean {
     return !this.#dockerMark?.hasStartedSince && performance.now() < this.#recordsSinceMs + RETRIES_MS;

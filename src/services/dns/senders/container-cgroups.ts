@@ -9,7 +9,7 @@ import { opendirSync, statSync } from 'node:fs';
 
 /** Cgroup directories of Docker's cgroupfs driver and of its systemd driver. */
 const CONTAINER = /^(?:([0-9a-f]{64})|docker-([0-9a-f]{64})\.scope)$/;
-/** The root of the whole hierarchy, which no lineage includes. */
+/** The id of the root cgroup, which the lists of ancestors (`lineage`) never include. */
 const ROOT_ID = 1n;
 const CACHED_MAX = 16_384;
 const DIRECTORY_ENTRIES_MAX = 8192;

@@ -1,7 +1,8 @@
 /**
  * Tells which container sent a query that Docker's embedded DNS server has forwarded from the host's namespace, where
- * the source address no longer shows it. It attaches sender-program.ts to the root cgroup and reads its records.
- * The descriptor store keeps it recording between two agents. The next agent inherits the maps and replaces the program.
+ * the source address no longer shows it. Attaches the eBPF program of sender-program.ts to the root cgroup, and reads
+ * what it records. systemd's descriptor store keeps the program attached during an agent restart; the next agent
+ * inherits the maps and replaces the program.
  */
 import { closeSync, existsSync, openSync, readFileSync, statfsSync } from 'node:fs';
 import { availableParallelism, release } from 'node:os';
@@ -25,8 +26,8 @@ import {
 } from './sender-program.ts';
 
 /**
- * How long a record is used. Docker tries up to three resolvers and waits four seconds for each, so it
- * forwards a query last after eight.
+ * How long a record is used. Docker tries up to three resolvers and waits four seconds for each, so its last attempt
+ * comes after eight seconds.
  */
 const RECORD_LIFETIME_NS = 10_000_000_000n;
 /**
@@ -59,7 +60,7 @@ export class QuerySenders implements Disposable {
   readonly #cgroups: ContainerCgroups;
   /** The maps and the link, by their names in the store. */
   readonly #resources = new Map<string, ebpf.Descriptor>();
-  /** The times of the fresh records whose query has arrived, and when stale ones are next removed. */
+  /** The send times of the fresh records that have been matched to a query, and when expired ones are next removed. */
   readonly #matched = new Set<bigint>();
   #sweepAtNs = 0n;
   readonly #key = Buffer.alloc(KEY.bytes);
@@ -98,7 +99,7 @@ export class QuerySenders implements Disposable {
     return senders;
   }
 
-  /** The fresh records whose query has not arrived before. A single one is marked as arrived. */
+  /** The fresh records not yet matched to a query. If there is exactly one, it is marked as matched. */
   #takeFresh(now: bigint): readonly SentQuery[] {
     if (now >= this.#sweepAtNs) {
       for (const sentAt of this.#matched) if (now - sentAt > FRESH_NS) this.#matched.delete(sentAt);

@@ -15,7 +15,7 @@ import {
   string,
 } from '../../../lib/text/strict-json.ts';
 
-/** The most servers of either kind that are remembered. */
+/** The most servers that are remembered in each of `recent` and `former`. */
 const RESOLVERS_MAX = 64;
 
 /** One run of a container. `pid` is 0 if it is not known. */

@@ -108,7 +108,7 @@ export class SearchCheck {
   }
 
   async #ask({ to, open }: Server, name: string): Promise<Finding> {
-    // The query outlasts the wait, so null means that the kernel has reported an error.
+    // The query's own timeout is longer than this wait, so a null response means a kernel error and not a timeout.
     const asking = this.#upstream.ask({ to, interfaceIndex: 0 }, newQuery(name), (ATTEMPTS + 1) * TIMEOUT_MS);
     const response = await untilAborted(Promise.race([asking, ...open]), deadline(TIMEOUT_MS));
     if (response === undefined) {
@@ -116,7 +116,7 @@ export class SearchCheck {
       return 'failing';
     }
 
-    // The host's rules for OUTPUT do not apply to containers.
+    // A drop by the host's OUTPUT rules is no fault, because those rules do not apply to containers.
     const isDropped = this.#upstream.obstacles.some(([ip, obstacle]) => ip === to && obstacle === 'dropped');
     if (response === null) return isDropped ? 'other' : 'unreachable';
     if (response === 'busy' || hasRecords(response)) return 'other';

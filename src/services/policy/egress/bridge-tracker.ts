@@ -39,7 +39,8 @@ export class BridgeTracker {
     if (state === null || state === this.#state) return;
     this.#state = state;
     const listed = state.networks.flatMap((network) => asProjectBridge(network) ?? []);
-    // A network that cannot be read would count as removed, and be opened.
+    // Keep the known bridges if a network cannot be read. Otherwise it would count as removed, and lose its egress
+    // limit.
     const isPartial = state.unreadable.some(({ kind }) => kind === 'network');
     this.#listed = isPartial ? distinct([...listed, ...this.#listed]) : listed;
     for (const { id } of state.networks) this.#created.delete(id);

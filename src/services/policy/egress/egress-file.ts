@@ -1,4 +1,4 @@
-/** egress.json, which passes the confined bridges and the records on to the next agent. */
+/** The format of egress.json, which keeps the restricted bridges and the denied connections across agent restarts. */
 import { DENIALS_MAX } from '../../../config/limits.ts';
 import type { StateFormat } from '../../../lib/files/state-file.ts';
 import { array, integer, list, object, oneOf, type Parsed } from '../../../lib/text/strict-json.ts';

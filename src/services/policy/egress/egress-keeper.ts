@@ -1,6 +1,7 @@
 /**
- * Keeps the tables of egress-table.ts in the kernel and in their boot drop-in, and collects their records. A new
- * bridge is open until it has its rules, so they wait neither for a pass of the firewall nor for the disk.
+ * Maintains the nftables tables of egress-table.ts, in the kernel and in the drop-in that loads them at boot, and
+ * collects the connections that they deny. A new bridge is unrestricted until it has its rules, so writing them waits
+ * neither for the main firewall nor for the disk.
  */
 
 import { isDeepStrictEqual } from 'node:util';
@@ -62,10 +63,7 @@ const EMPTY_ENVIRONMENT: HostEnvironment = { nearby: [], resolvers: [], hostAddr
 
 export class EgressKeeper {
   readonly #options: EgressKeeperOptions;
-  /**
-   * The tables' claims. Each family has its own, so that a kernel without the modules for IPv6 still confines
-   * IPv4.
-   */
+  /** One table per address family, written separately, so that a kernel without the IPv6 modules still restricts IPv4. */
   readonly #ipv4: TableClaim;
   readonly #ipv6: TableClaim;
   readonly #tracker: BridgeTracker;
@@ -96,7 +94,7 @@ export class EgressKeeper {
     this.#file = new StateFile(path, EGRESS_FORMAT);
     this.#writer = new Worker({
       run: () => this.#write(),
-      // After a bug, new bridges would stay open.
+      // A bug is not just logged, because new bridges would then stay unrestricted.
       onError: unlessBug((error) => log.warn('egress-not-applied', messageOf(error))),
     });
     this.#saver = new Worker({
@@ -202,7 +200,8 @@ export class EgressKeeper {
     const before = this.#senders;
     const senders = await this.#readSenders();
     if (performance.now() >= this.#collectAtMs || !isDeepStrictEqual(senders, before)) {
-      // A write may replace the table with its records. But a new bridge must not wait for their collection.
+      // Collect the recorded attempts first, because a write may replace the table. But the rules for a new bridge must
+      // not wait.
       const isUrgent = before !== null && addsOnlyBridges(before, senders);
       if (!isUrgent) await this.#collect(senders);
       await Promise.all([this.#ipv4.set(ipv4Tables(senders)), this.#ipv6.set(ipv6Tables(senders))]);
@@ -218,7 +217,7 @@ export class EgressKeeper {
     if (!this.#isIdle) this.#writer.wake(this.#collectAtMs - performance.now());
   }
 
-  /** Whether an earlier agent has confined bridges that it could not save. A write would open them. */
+  /** Whether the kernel restricts bridges that an earlier agent could not save. A write would remove their rules. */
   async #hasUnknownBridges(): Promise<boolean> {
     const { engine } = this.#options;
     if (this.#senders !== null || engine.state !== null || this.#networks.length === 0) return false;

@@ -56,7 +56,7 @@ export interface Senders extends EgressPlan {
 
 export const EGRESS_RULES: AttemptRules<EgressRecord, Senders> = {
   hasNetworks: ({ networks }) => networks.length > 0,
-  // A new bridge gets its rules before the log learns of it.
+  // Also try `after`: a new bridge gets its rules, and may record attempts, before the log learns of it.
   attribute: (attempt, before, after) =>
     attributeAttempt(attempt, before) ?? attributeAttempt(attempt, after),
   reconsider,
@@ -67,13 +67,13 @@ export const EGRESS_RULES: AttemptRules<EgressRecord, Senders> = {
 };
 
 /**
- * The record of an attempt, with its network, project and container. Null for an address that is on none of
- * the bridges, for port 0, and for what no exception would open.
+ * The record of an attempt, with its network, project and container. Null for a source on none of the restricted
+ * bridges, for port 0, and for traffic that network isolation would drop even with an exception.
  */
 function attributeAttempt(attempt: RecordedAttempt, senders: Senders): EgressRecord | null {
   const { from, to, protocol, port } = attempt;
   const { clusterNetworks, hostAddresses } = senders;
-  // The agent takes a query for a container's name before the isolation sees it.
+  // Isolation does not apply to DNS queries, because the agent intercepts them first.
   const isQuery = protocol === 'udp' && port === DNS_PORT;
   if (port === 0 || (!isQuery && isIsolatedFrom(clusterNetworks, hostAddresses, from, to))) return null;
 

@@ -1,7 +1,7 @@
 /**
- * Describes the nftables tables that confine the bridges of listed projects, and record what a limit denies or
- * would deny. On a named network's bridge they only record, and restriction-tables.ts drops. They hold no
- * container's address, so they are right after a boot too. Pure.
+ * Describes the nftables tables that restrict the bridges of the projects in `--egress-projects`, and record the
+ * connections that `--egress` denies or would deny. On a named network's bridge they only record, and
+ * restriction-tables.ts drops. They hold no container's address, so they are still valid after a boot. Pure.
  */
 
 import { bridgeOf, type NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
@@ -39,7 +39,7 @@ import { ATTEMPT_RECORD } from '../attempt-record.ts';
 import type { ConfinedBridge } from './project-bridges.ts';
 
 export interface EgressPlan {
-  /** The networks for which `isRecorded` holds. */
+  /** The networks that these tables cover; see `isRecorded` in project-bridges.ts. */
   readonly networks: readonly NamedNetwork[];
   /** Those of `networks` that lead out of this host. */
   readonly named: readonly NetworkWithSlice[];
@@ -163,7 +163,8 @@ export function ipv6Tables({ networks, bridges, environment }: EgressPlan): read
       'meta l4proto tcp reject with tcp reset',
       'reject',
     ]),
-    // The agent would pass a query on as the host.
+    // Drop DNS queries to other external resolvers here. Otherwise the agent would pass them on as the host, bypassing
+    // the limit.
     baseChain('tsf-queries', PREROUTING.queryRecord, [
       `${IS_QUERY} iifname @tsf-closed ip6 daddr != @tsf-resolvers fib daddr . iif oif missing drop`,
     ]),

@@ -1,6 +1,7 @@
 /**
- * The part of the policy table that marks the packets which an exception of their project permits. On a named
- * network only addresses tell the project, and that table binds each address to its container. Pure.
+ * The part of the policy table that sets a firewall mark on packets which an `--egress` exception of their project
+ * permits. It belongs in that table because on a named network only the source address tells the project, and that
+ * table binds each address to its container. Pure.
  */
 
 import { bridgeOf } from '../../../cluster/state/networks/named-network.ts';
@@ -39,7 +40,7 @@ export function exceptionMarks(all: readonly PolicyNetwork[]): Omit<Table, 'fami
       ...projects.map(({ chain }) => chain),
       baseChain('tsf-mark-queries', PREROUTING.queryExceptions, [`${IS_QUERY} ${lookUp}`]),
       baseChain('tsf-mark', PREROUTING.egressExceptions, [`${fromBridges} ${UNMARK} ${lookUp}`]),
-      // To later chains, the same bit means that a policy permits the packet.
+      // Clear the mark again, because to later chains the same bit means that a policy permits the packet.
       baseChain('tsf-unmark', PREROUTING.egressDone, [`${fromBridges} ${UNMARK}`]),
     ],
   };

@@ -64,7 +64,10 @@ export function confinedBridges(
   });
 }
 
-/** Whether the egress table covers a network: from its first audit or list of projects on, while it has a limit. */
+/**
+ * Whether the egress table covers a network: it has an `--egress` limit, and has ever had an audit or a list of
+ * projects.
+ */
 export function isRecorded(network: NamedNetwork): boolean {
   return limitsEgress(network) && network.egressProjects !== undefined && !isRemoved(network);
 }

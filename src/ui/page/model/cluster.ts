@@ -35,7 +35,10 @@ export function describeCluster({ connections, ...document }: Applications): Clu
   };
 }
 
-/** The containers to show, each with `isMissed`. A removed one stays while others try to reach it. */
+/**
+ * The containers to show, each with `isMissed` if others fail to reach it. A removed container is shown while they
+ * still try.
+ */
 function ratedContainers(document: Applications): readonly RatedContainer[] {
   const { containers, connections, removed = [], services = [] } = document;
   const servers = connections.filter(isFailing).map(({ server }) => server);

@@ -91,7 +91,7 @@ export function groupFlows(
     const service = serviceOf.get(endKey(end) || (end.address ?? ''));
     if (service !== undefined) return { key: service.key, name: service.name, kind, service };
     const name = kind === 'external' ? 'External' : endName(end);
-    // As a client and as a server such a party is two nodes, so that a map reads from left to right.
+    // Such a party gets separate nodes as a client and as a server, so that a map reads from left to right.
     return { key: `${kind}-${side}:${name}`, name, kind, service: null, isGone: isGone(connection, side) };
   };
   const hasEnded = (connection: Connection, side: 'client' | 'server'): boolean => {

@@ -22,7 +22,8 @@ export function goneTest({
     const { kind, node, name } = connection[side];
     if (kind !== 'container' || node === null) return false;
     if (name !== null) return removedKeys.has(containerKey({ node, name }));
-    // A job may end before its agent has seen it. Outside named networks, the address may also be another runtime's.
+    // An unnamed end may be a job that ended before the agent saw it. Outside named networks it may be another
+    // runtime's container.
     const { client, server, outcome, publishedPort } = connection;
     const isOnNamedNetwork =
       publishedPort === null && [client, server].some(({ address }) => onNamedNetworks.has(address));

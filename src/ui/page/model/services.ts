@@ -114,7 +114,7 @@ function application(
 
 /**
  * Whether a container is a replica of a service. Both `replicaOf` and the address are checked: the last known
- * containers of an unreachable host lack the first, and stopped ones the second.
+ * containers of an unreachable host lack `replicaOf`, and stopped containers lack an address.
  */
 export function isReplica(
   { replicaOf, networks }: Container,
