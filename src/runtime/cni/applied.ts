@@ -119,10 +119,7 @@ ReadWritePaths=-${directory}
     await this.setWritable(directory).catch(() => undefined);
   }
 
-  /**
-   * Copies into the record the plugins that other programs have chained, so that a deleted configuration gets them
-   * back.
-   */
+  /** Saves in the record the plugins that other programs have chained, to restore them if the file is deleted. */
   async #saveNetwork(record: CniRecord): Promise<CniRecord> {
     const file = readCniFile(this.#root, this.settingsOf(record).path);
     const network = record.network ?? file.network;

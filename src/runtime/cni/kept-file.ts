@@ -23,10 +23,7 @@ export interface CniSettings {
   readonly path: string;
   /** Identifies the agent that keeps the file. */
   readonly runDir: string;
-  /**
-   * The network to configure. If left out, the agent reuses the network that the folder already has for this host's
-   * subnet.
-   */
+  /** The network to configure. If left out, the folder's existing network for this host's subnet is reused. */
   readonly network?: CniNetwork;
   /** flannel's configuration, whose options, plugins and lower MTU the file follows. */
   readonly replaced?: CniFile;

@@ -35,10 +35,7 @@ export function bridgeOptions(settings: BridgeSettings): Readonly<Record<string,
   return { ...Object.fromEntries(DEFAULTS.map(([key, value]) => [key, value])), ...ownOptions(settings) };
 }
 
-/**
- * Whether a network works with these settings. Options that only restate Docker's defaults may be missing: earlier
- * releases omitted them.
- */
+/** Whether a network works with these settings. One of an earlier release may omit options that restate a default. */
 export function hasSettings(network: Pick<EngineNetwork, 'options'>, settings: BridgeSettings): boolean {
   const isSet = ([key, value]: [string, string]): boolean => network.options[key] === value;
   return Object.entries(ownOptions(settings)).every(isSet) && harmfulOptions(network).length === 0;

@@ -20,10 +20,7 @@ export interface HostBridges {
   readonly keptBridge?: string | null;
 }
 
-/**
- * Who writes this host's CNI configuration: the agent (`kept`), or the user, from the output of `docker-opts`
- * (`printed`).
- */
+/** Who writes this host's CNI configuration: the agent (`kept`), or the user, from `docker-opts` (`printed`). */
 export type CniUse = 'kept' | 'printed' | 'none';
 
 export function bridgeProblems(

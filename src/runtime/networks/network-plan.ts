@@ -23,10 +23,7 @@ export interface WantedNetwork {
    * `impossible` if the range conflicts with something on this host or has no slice for it, or if the rules were refused.
    */
   readonly settings: { readonly slice: Cidr; readonly mtu: number } | 'pending' | 'impossible';
-  /**
-   * Whether Docker's nftables backend is configured to pass other hosts' traffic, so that `nat-unprotected` is not
-   * needed.
-   */
+  /** Whether Docker's nftables backend is set to pass other hosts' traffic, so `nat-unprotected` is not needed. */
   readonly isAdmitted?: boolean;
 }
 

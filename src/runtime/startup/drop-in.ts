@@ -92,10 +92,7 @@ export function isAsWritten(text: string, inForce: string): boolean {
   return digest === undefined ? isOfFirstRelease(text, inForce) : digest === sha256(settings);
 }
 
-/**
- * Like `isAsWritten`, but accepts a first-release drop-in with any ExecStart, because Docker's own may have changed
- * since.
- */
+/** Like `isAsWritten`, but a first-release drop-in may have any ExecStart, because Docker's may have changed. */
 export function isUnedited(text: string): boolean {
   return isAsWritten(text, execStart([text]) ?? '');
 }

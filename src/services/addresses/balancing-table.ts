@@ -46,10 +46,7 @@ export interface BalancedService {
   readonly local: readonly Ip[];
   /** The replicas that may have connections. */
   readonly reachable: readonly Ip[];
-  /**
-   * Set if all replicas are on hosts whose container lists are outdated. Packets are then dropped, so that clients
-   * retry.
-   */
+  /** Set if all replicas' hosts have outdated container lists. Packets are then dropped, so that clients retry. */
   readonly awaitsList?: true;
 }
 

@@ -49,10 +49,7 @@ export interface AnnouncerOptions {
 }
 
 const ATTEMPT_MS = 10_000;
-/**
- * How long the stop may wait to announce a change that RestartHold has delayed. Four announcers stop in turn, within
- * five seconds.
- */
+/** The wait at shutdown to announce a change that RestartHold has delayed. Four announcers share five seconds. */
 const LAST_ATTEMPT_MS = 400;
 const PAUSE_MS = 250;
 /** The pause between two attempts to have the feature level raised. */

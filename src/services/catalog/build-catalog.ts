@@ -1,7 +1,4 @@
-/**
- * Builds the catalog of all hosts' containers and services. An input that is still missing does not delay the rest.
- * Pure.
- */
+/** Builds the catalog of all hosts' containers and services. A missing input does not delay the rest. Pure. */
 
 import { EMPTY_LIST, type HostList, loggedList } from '../../cluster/state/containers/host-list.ts';
 import { identityRoom } from '../../cluster/state/containers/identities.ts';

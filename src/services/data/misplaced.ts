@@ -43,10 +43,7 @@ export interface SecondCopy {
   readonly runsTwice: boolean;
 }
 
-/**
- * The service in the placement record that a container is a copy of, matched by name or else by mounts. Undefined if it
- * has no data.
- */
+/** The placed service of which a container is a copy, by name or else by mounts. Undefined if it has no data. */
 export function originalOf(
   record: PlacementRecord,
   service: string,

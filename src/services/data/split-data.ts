@@ -31,10 +31,7 @@ interface Writer extends NonNullable<LocalContainer['data']> {
   readonly projectNetworks: ReadonlySet<string | undefined>;
 }
 
-/**
- * What this host tells other hosts about the data that it writes. Only digests are sent, so that learners do not see
- * the paths.
- */
+/** What this host tells others about the data that it writes: only digests, so that learners do not see the paths. */
 export function dataDigests(local: readonly LocalContainer[], { projects }: LocalData): readonly string[] {
   const states = projects.flatMap((each) =>
     serviceStates(each).map(([state, service]) => stateDigest(each.project, state, service)),

@@ -257,10 +257,7 @@ export class NameService implements Feature {
     return this.#interceptor.flush();
   }
 
-  /**
-   * Resolves when Docker may start. If Docker is not running yet, first starts recording which container sends each
-   * query.
-   */
+  /** Resolves when Docker may start. If it is not running yet, first starts recording the senders of queries. */
   async prepare(): Promise<void> {
     await this.flush();
     if (this.#options.engine.state === null) await this.#recorder.finish();

@@ -1,7 +1,4 @@
-/**
- * What recent queries have shown about the cluster's names. It decides what the kernel intercepts and what `status`
- * reports.
- */
+/** What recent queries have shown about the cluster's names, for the kernel's interception table and for `status`. */
 
 import { FAILURE_SECONDS } from '../../api/applications.ts';
 import { LOOKUPS_MAX } from '../../cluster/rpc/queries/reports.ts';

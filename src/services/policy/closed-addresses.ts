@@ -1,7 +1,4 @@
-/**
- * The part of the policy table that cuts local containers off from hosts that have not yet confirmed their identities.
- * Pure.
- */
+/** The policy rules that cut local containers off from hosts that have not yet confirmed their identities. Pure. */
 import { isGateway } from '../../dataplane/firewall/rules/restricted/egress.ts';
 import { cidrBase, cidrLength, netmask } from '../../lib/net/cidr.ts';
 import { type Chain, type NamedSet, regularChain } from '../../linux/firewall/nft/nft-description.ts';

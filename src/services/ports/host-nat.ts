@@ -61,10 +61,7 @@ export function hostNat(
   return { ports: external, undelivered };
 }
 
-/**
- * Widens the rules that accept only some remote clients to accept all, so that a deliberately limited port counts as
- * served.
- */
+/** Widens rules that accept only some remote clients to all, so that a deliberately limited port counts as served. */
 function forAnyClient(
   tables: ReadonlyMap<string, ChainTable>,
   own: readonly Address[],

@@ -32,10 +32,7 @@ interface RuntimeView {
   readonly containers: readonly EngineContainer[];
 }
 
-/**
- * The interval at which bridges are checked for containers while Docker is down. It is shorter than a restart of
- * Docker.
- */
+/** How often the bridges are checked for containers while Docker is down. Docker takes longer to restart. */
 const DEPARTURE_MS = 200;
 
 export class HostContainers implements AsyncDisposable {

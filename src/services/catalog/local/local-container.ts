@@ -27,10 +27,7 @@ export interface Client {
   readonly hasDockerNames: boolean;
   /** The container names that its `--link` aliases stand for. */
   readonly links: ReadonlyMap<string, string>;
-  /**
-   * The identity that policies see on its packets; a sidecar has that of its namespace's owner. Left out if not yet
-   * known.
-   */
+  /** The identity that policies see on its packets: for a sidecar, the namespace owner's. Left out if unknown. */
   readonly sendsAs?: Omit<ContainerIdentity, 'address'>;
 }
 

@@ -141,10 +141,7 @@ function listingOf(container: EngineContainer, owner: EngineContainer, kinds: En
   };
 }
 
-/**
- * The service that a label names; null if the name is invalid, or is one of the container's own names other than its
- * Compose service.
- */
+/** The service that a label names; null if invalid, or if it is a name of the container other than its Compose service. */
 function usableService(
   label: string | null,
   compose: Compose,

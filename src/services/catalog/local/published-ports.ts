@@ -1,7 +1,4 @@
-/**
- * The state of the ports forwarded to this host, as announced to the entry hosts, which receive the outside traffic.
- * Pure.
- */
+/** The state of the ports forwarded to this host, as announced to the hosts that forward them (entry hosts). Pure. */
 
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import {
@@ -35,10 +32,7 @@ interface Finding {
   readonly container?: string;
 }
 
-/**
- * The state that this host announces for each cause. With null the port is left out, so entry hosts of any release
- * avoid it.
- */
+/** The state announced for each cause. With null the port is left out, so entry hosts of any release avoid it. */
 export const ANNOUNCED_STATE: Readonly<Record<Finding['cause'], Publication['state'] | null>> = {
   ready: 'ready',
   partial: 'partial',

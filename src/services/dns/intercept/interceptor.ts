@@ -246,10 +246,7 @@ export class Interceptor implements AsyncDisposable {
     }
   }
 
-  /**
-   * Starts to receive sampled queries. They only serve diagnosis, so it is no error if another program has their nflog
-   * group.
-   */
+  /** Starts to receive sampled queries. They only serve diagnosis, so an nflog group that is in use is no error. */
   #readSamples(): void {
     try {
       this.#samples ??= this.#options.system.openPacketLog(

@@ -1,7 +1,4 @@
-/**
- * Collects what the catalog and recent queries say about each DNS name. outage-actions.ts decides from that what to
- * intercept. Pure.
- */
+/** Collects what the catalog and recent queries say about each DNS name, as input for outage-actions.ts. Pure. */
 import {
   isShortId,
   nameOfKey,

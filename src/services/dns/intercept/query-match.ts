@@ -16,10 +16,7 @@ const NAME_AT = 20;
 const PIECE_BYTES = 16;
 /** The length of the shortest name. */
 const START_BYTES = 3;
-/**
- * The indexes of the `matchDomain` rules before which a length check lets short queries, which are most, leave the
- * chain.
- */
+/** The indexes of the `matchDomain` rules that get a length check first, so that short queries leave early. */
 const LENGTH_CHECKS: readonly number[] = [1, 4, 8, 16];
 const CASE_BIT = 0x20;
 const LABEL_LENGTH_MAX = 63;

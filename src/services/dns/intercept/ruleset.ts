@@ -99,10 +99,7 @@ export interface Interception {
   readonly takesAll: boolean;
   /** The containers that get no short names, such as DNS servers. Their queries are never held. */
   readonly dnsServers: readonly Ip[];
-  /**
-   * The containers in `subnets` that are on no network of the cluster. Only their queries for our domain are
-   * intercepted.
-   */
+  /** The containers in `subnets` on no network of the cluster. Only their queries for our domain are intercepted. */
   readonly nonMembers: readonly Ip[];
   /** Whether queries wait for the next agent. The agent then counts as alive for as long as Docker waits for a response. */
   readonly isQueued?: boolean;

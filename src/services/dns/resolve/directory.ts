@@ -80,10 +80,7 @@ export class Directory {
     return id === undefined ? null : (this.networks.find((network) => network.id === id)?.name ?? id);
   }
 
-  /**
-   * The containers and services that have a name. A service is left out if its running replicas have the name
-   * themselves.
-   */
+  /** The containers and services with a name. A service is left out if its running replicas have that name too. */
   holdersOf(name: string): readonly Target[] {
     const known = this.#holders.get(name);
     if (known !== undefined) return known;

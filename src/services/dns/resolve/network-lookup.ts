@@ -89,10 +89,7 @@ export function hostClientFor(directory: Directory, accessible: readonly string[
   return { ...UNLISTED_CONTAINER, networks: networksMeant(directory, accessible, name) };
 }
 
-/**
- * Whether a name in our domain is a parent of a name that a container sees. NXDOMAIN would deny the children too (RFC
- * 8020).
- */
+/** Whether a name in our domain has children that a container sees. NXDOMAIN would deny them too (RFC 8020). */
 export function hasNamesBelow(directory: Directory, client: Client, name: string): boolean {
   const onNamed = client.networks.flatMap((id) => directory.on(id).hosts);
   const hosts = [...sharedPart(directory, client).hosts, ...onNamed.filter((host) => host.containers.length)];
@@ -201,10 +198,7 @@ function hasOwn({ project }: Client, targets: readonly Target[]): boolean {
   return project !== null && targets.some((target) => announcedProject(target) === project);
 }
 
-/**
- * The containers that have a name on all of several networks, with their addresses on the first. Choosing others would
- * be a guess.
- */
+/** The containers with a name on all of several networks, at their addresses on the first. Others would be a guess. */
 function common([first = [], ...others]: readonly (readonly Target[])[]): readonly Target[] {
   return first.filter((target) =>
     others.every((targets) => running(targets).some((other) => isSame(target, other))),

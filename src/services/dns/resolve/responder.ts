@@ -33,10 +33,7 @@ export interface ResponderOptions {
 /** How long a query waits for Docker to describe its sender. Clients have retried it by then. */
 const HOLD_MS = 5_000;
 const HELD_MAX = 1_024;
-/**
- * The timeouts for the upstream resolver: the usual one, and the shorter one when the cluster has a response to fall
- * back on.
- */
+/** The upstream resolver's timeout, and the shorter one if the cluster has a response to fall back on. */
 const RELAY_MS = 5_000;
 const PRIORITY_MS = 1_000;
 /** How long it is remembered that a resolver does not know a name with a dot. */

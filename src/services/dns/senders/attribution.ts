@@ -46,10 +46,7 @@ export interface AttributionOptions {
 const RETRIES_MS = 10_000;
 /** How long it is remembered that a container does not listen on port 53. */
 const NO_SERVER_MS = 2_000;
-/**
- * How long an unknown sender's queries wait in case it is a stuck container, and how long it is remembered so as not to
- * wait again.
- */
+/** How long an unknown sender waits in case it is a stuck container, and how long it is then spared further waits. */
 const DESCRIPTION_MS = 2_000;
 const UNDESCRIBED_MS = 600_000;
 const CONTAINERS_MAX = 4_096;

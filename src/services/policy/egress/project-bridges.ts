@@ -64,10 +64,7 @@ export function confinedBridges(
   });
 }
 
-/**
- * Whether the egress table covers a network: it has an `--egress` limit, and has ever had an audit or a list of
- * projects.
- */
+/** Whether the egress table covers a network: it has an `--egress` limit, and has had an audit or a project list. */
 export function isRecorded(network: NamedNetwork): boolean {
   return limitsEgress(network) && network.egressProjects !== undefined && !isRemoved(network);
 }

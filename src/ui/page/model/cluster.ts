@@ -35,10 +35,7 @@ export function describeCluster({ connections, ...document }: Applications): Clu
   };
 }
 
-/**
- * The containers to show, each with `isMissed` if others fail to reach it. A removed container is shown while they
- * still try.
- */
+/** The containers to show, with `isMissed` if others fail to reach them. Removed ones are shown while that lasts. */
 function ratedContainers(document: Applications): readonly RatedContainer[] {
   const { containers, connections, removed = [], services = [] } = document;
   const servers = connections.filter(isFailing).map(({ server }) => server);

@@ -2,10 +2,7 @@
 
 const FIELDS = ['q', 'network', 'app', 'host', 'container', 'service', 'flow'] as const;
 
-/**
- * `q`, `network` and `app` filter the view. One of the other fields names the details that are open. '' stands for
- * none.
- */
+/** `q`, `network` and `app` filter the view. One of the other fields names the open details. '' stands for none. */
 export type Route = { readonly view: 'applications' | 'hosts' } & Readonly<
   Record<(typeof FIELDS)[number], string>
 >;
