@@ -23,7 +23,7 @@ export interface VxlanDevice {
 
 /** The name of the WireGuard device. flannel uses the same name, so host settings for `flannel*` cover this device. */
 export const WIREGUARD_DEVICE = 'flannel-wg';
-/** The VXLAN device that carries forwarded ports. */
+/** The VXLAN device that carries connections to a forwarded port from the receiving host to the target's host. */
 export const TRANSIT_DEVICE = 'flannel-ports';
 
 export interface WireguardDevice {
@@ -118,7 +118,10 @@ export interface DesiredState {
   readonly wireguard?: WireguardDevice;
   readonly addresses: readonly InterfaceAddress[];
   readonly routes: readonly Route[];
-  /** The ranges that contain the routes. Left out if each range has a route of its own. */
+  /**
+   * The address ranges that cover `routes`, and in which other programs' routes are watched. Defaults to the
+   * destinations of those `routes` that are in the main table.
+   */
   readonly networks?: readonly Cidr[];
   /** The addresses by which peers know this host, best first. The first local one is the source of direct routes. */
   readonly sources?: readonly Ip[];

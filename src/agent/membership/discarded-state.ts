@@ -66,8 +66,9 @@ export async function keepDiscardedState(
 }
 
 /**
- * Moves aside an old database that could not be backed up. It gets the name of a damaged database of the new epoch (the
- * cluster after the recovery), because the agent deletes the files of other epochs.
+ * Preserves the database from before a cluster recovery when it could not be backed up. Each recovery begins a new
+ * epoch, and the agent deletes the files of all other epochs. So the file is renamed to a `.damaged-1` file of
+ * `newEpoch`.
  */
 export async function keepUnreadableDatabase(
   { dataDir, log }: StartOptions,

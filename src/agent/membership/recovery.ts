@@ -257,7 +257,8 @@ interface EpochOrigin {
   readonly checkpoint: Checkpoint | null;
   readonly profile: MemberProfile;
   /**
-   * The DNS name for the join command, if the profile lacks it. The agent announces it once all members support that.
+   * This host's DNS name, to print in the join command. It may be missing from `profile`, because the agent stores it
+   * in the cluster state only once all members support DNS names.
    */
   readonly dnsName?: string | null;
   /** A last change to the first state of the epoch. */

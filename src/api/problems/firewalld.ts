@@ -27,7 +27,10 @@ interface DockerZoneSteps {
   readonly kind: 'docker-zone';
   /** The name of the policy to create; null if it exists. */
   readonly newPolicy: string | null;
-  /** Docker before 25.0.3 does not add the bridges of internal networks to its zone, on which the policy depends. */
+  /**
+   * The bridges that must be added to firewalld's zone `docker` for the policy to apply to them. Docker before 25.0.3
+   * does not add those of internal networks.
+   */
   readonly missingBridges: readonly string[];
 }
 

@@ -78,7 +78,7 @@ const set: CommandSpec = {
 function readAssignment(word: string, index: number): Assignment {
   const assignment = parseAssignment(word);
   if (assignment !== undefined) return assignment;
-  // The word is not quoted, because it may be a pre-shared key.
+  // The error gives the argument's position and not its text, which may contain a pre-shared key.
   throw usageError(
     `Argument ${index + 1} is not of the form KEY=VALUE.`,
     'Give either one file, or settings such as Backend.VNI=2.',

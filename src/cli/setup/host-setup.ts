@@ -50,7 +50,7 @@ export interface SetupPlan<R extends Ready>
 
 /** A plan, and what this run of the command has found. */
 interface Setup<R extends Ready> extends SetupPlan<R> {
-  /** The membership from before the command; null if there is none, and without `--if-needed`. */
+  /** This host's cluster membership when the command began. Null if it had none, or if `--if-needed` is off. */
   readonly membership: Membership | null;
   readonly isRepeated: boolean;
   /** The end of `--wait-for-cluster`, in `performance.now` time. */
@@ -59,7 +59,7 @@ interface Setup<R extends Ready> extends SetupPlan<R> {
 
 /** The pause between two attempts to replace an ephemeral host. */
 const REPLACEMENT_RETRY_MS = 3_000;
-/** The pause between such attempts on a host whose agent has to stop for each. */
+/** The same pause for a removed host that rejoins. It is longer because each attempt stops the running agent. */
 const RETURN_RETRY_MS = 30_000;
 
 export async function setUpHost<R extends Ready>(ofUser: Context, plan: SetupPlan<R>): Promise<ExitCode> {
@@ -106,7 +106,10 @@ async function startOrConfirm<R extends Ready>(context: Context, setup: Setup<R>
   });
 }
 
-/** Joins again if this host was removed because it was gone, or has missed a recovery; otherwise resolves with null. */
+/**
+ * Joins again if the cluster has removed this ephemeral host for being offline, or was recovered without it.
+ * Otherwise resolves with null.
+ */
 async function returnIfExcluded<R extends Ready>(
   context: Context,
   setup: Setup<R>,
@@ -194,7 +197,7 @@ async function needsCluster({ directories }: Context): Promise<boolean> {
   return (await hasNetworkAdmin()) && (await loadClusterFile(directories.dataDir))?.state !== 'member';
 }
 
-/** Whether the agent of this member runs, or is up to systemd, which may be starting it just now. */
+/** Whether the agent is running, or is an enabled systemd service and so may be about to start. */
 async function hasAgent({ services, directories }: Context): Promise<boolean> {
   if ((await agentPid(directories.runDir)) !== null) return true;
   return (await isService(services, directories)) && (await services.isEnabled());
@@ -217,7 +220,7 @@ async function confirmSetup(context: Context, given: SetupArguments): Promise<Ex
   return EXIT.ok;
 }
 
-/** The document of a repeated command. A repeated `init` creates no token. */
+/** The JSON output of `init` or `join` on a host that is already set up. `init` then creates no token. */
 function repeatedDocument(
   { command }: SetupArguments,
   { clusterId, node, lease }: Pick<Ready, 'clusterId' | 'node' | 'lease'>,
@@ -241,7 +244,8 @@ async function record(context: Context, given: SetupArguments, clusterId: string
 /** `conclude` for a host that was set up before, and may have lost its membership or its addresses since. */
 async function concludeAgain(context: Context, report: Report, started: boolean): Promise<Report> {
   await requireMembership(context);
-  // Docker's set-up moves an unused network to the new subnet, and fails on one with containers.
+  // The host's subnet may have changed. `conclude` then moves the Docker network to the new subnet, but fails if the
+  // network has containers. Print the warnings about changed addresses in that case too.
   const concluded = await conclude(context, report, started, true).catch(async (error: unknown) => {
     // An agent that does not respond must not hide Docker's error.
     for (const warning of await addressWarnings(context).catch(() => [])) context.output.remark(warning);

@@ -261,9 +261,10 @@ export class HistoryWatch implements AsyncDisposable {
   }
 
   /**
-   * Whether a divergence is hidden because the other host has stopped as rolled back. That is reported as a separate
-   * problem, whose advice considers all hosts. The advice for a divergence compares only two hosts, so every learner
-   * would propose itself for the recovery. A halted replica keeps its report, because it needs a recovery plan itself.
+   * Whether to hide that another host's log has diverged from ours, because that host has stopped with rolled-back or
+   * damaged data. A separate problem reports the stop, and picks the host to recover from among all hosts. The advice
+   * for a divergence compares only two, so every learner would recommend itself. If a conflict with the leader has
+   * halted this replica, the divergence is still shown, because this host needs the advice on recovery too.
    */
   #isSuperseded(nodeId: NodeId): boolean {
     return this.#replica.conflictWith === null && this.#options.hasStopped(nodeId);

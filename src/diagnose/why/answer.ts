@@ -58,8 +58,8 @@ function answerName(observations: Observations, sender: Sender, query: Query): W
 }
 
 /**
- * The conclusion for a name that does not resolve. `expected` is the answer for the address that the name should have:
- * what keeps the sender from that address usually hides the name too.
+ * Explains why a name does not resolve. `expected` is the diagnosis of the address to which it should resolve. If the
+ * sender cannot reach that address, the same cause usually explains the failed lookup, and is returned.
  */
 function unresolved({ container }: Sender, { name }: Query, expected: WhyAnswer): Conclusion {
   const { kind, code } = expected.conclusion;
@@ -68,8 +68,8 @@ function unresolved({ container }: Sender, { name }: Query, expected: WhyAnswer)
 }
 
 /**
- * Replaces the fix of a policy denial if the name clashes. The usual fix, an `allow-from` label, would open the wrong
- * container: the one to which the name resolved by mistake.
+ * Changes the advice for a policy denial if the name may resolve to another container than the intended one. The usual
+ * advice, to add an `allow-from` label, would grant access to that wrong container.
  */
 function consideringClash({ clash }: Query, conclusion: Conclusion): Conclusion {
   return clash !== null && conclusion.code === 'policy-denied'
@@ -89,7 +89,8 @@ function answerDestination(
 ): WhyAnswer | undefined {
   const answer = worstOf(attempts.map((attempt) => answerAttempt(observations, attempt)));
   if (answer === undefined || service === undefined) return answer;
-  // The probes go to the replicas, and so do not meet firewalld's rules for translated connections.
+  // The probes went straight to the replicas. A real connection goes to the service's address and through DNAT, which
+  // firewalld may reject, so check firewalld's rules as well.
   const { host, request } = observations;
   const network = host.ranges.named.find(({ name }) => name === service.network);
   if (network !== undefined && answer.conclusion.kind === 'works') {

@@ -58,10 +58,10 @@ function limitGrowth(): void {
 }
 
 /**
- * Frees the bytecode that the start has left. The compile cache brings the bytecode of every function, and 7 MB of it
- * serve only the start or other commands. V8 drops bytecode that has not run for five full collections, which an idle
- * process does not reach. So the collections that follow the start drop it at once, and compact the heap. A dropped
- * function is compiled again at its next call.
+ * Makes V8 free unused bytecode soon after startup. The compile cache loads the bytecode of every function, of which 7
+ * MB are needed only for startup or by other commands. V8 normally frees bytecode that has not run for five full
+ * garbage collections, but an idle process does not collect that often. So for AFTER_START_MS, one collection is
+ * enough, and it also compacts the heap. A function whose bytecode was freed is compiled again at its next call.
  */
 function shrinkAfterStart(): void {
   setFlagsFromString('--optimize-for-size --bytecode-old-age=1');

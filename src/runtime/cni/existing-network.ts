@@ -36,9 +36,9 @@ export function withChainedPlugins(network: CniNetwork, file: CniFile): CniNetwo
 }
 
 /**
- * Applies later edits of flannel's configuration, `replaced`, to `network`. `file.mark.inherited` lists the plugins
- * that came from flannel, so plugins that other installers have added to `file` stay, and plugins that they have
- * removed do not return.
+ * Updates `network` with the edits made to flannel's CNI file, `replaced`, since the agent last wrote its own, `file`.
+ * `file.mark.inherited` lists the chained plugins that flannel's file had at that write. By comparing with that list,
+ * plugins that other installers have added to `file` stay, and plugins that they have removed do not return.
  */
 export function withEditsOf(replaced: CniFile | undefined, network: CniNetwork, file: CniFile): CniNetwork {
   const template = replaced?.network;

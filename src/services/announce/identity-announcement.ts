@@ -1,6 +1,6 @@
 /**
- * Announces the identities by which access policies match this host's containers. A cluster with a policy already has
- * the feature level for identities, so only port ranges may have to wait. Pure.
+ * Proposes changes to the cluster state so that it lists this host's containers as access policies see them: name,
+ * project, service and allow-from entries. Entries with a port range are left out until all hosts support them. Pure.
  */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';

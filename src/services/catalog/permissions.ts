@@ -48,7 +48,10 @@ export const selectorsOf: (identity: Omit<ContainerIdentity, 'address'>) => read
   },
 );
 
-/** What a container accepts: the network's list, the replicas of its service, and its own list. */
+/**
+ * Who may connect to `server`: the clients in the network's allow-from list and in the container's own, and the other
+ * replicas of its service.
+ */
 export function grantsOf(network: Restrictions, server: ContainerIdentity): readonly Grant[] {
   return [...networkGrants(network), ...ownGrants(server)];
 }
@@ -58,7 +61,7 @@ export function networkGrants({ allowFrom = NONE }: Restrictions): readonly Gran
 }
 
 export function isPermitted(network: Restrictions, { client, server, protocol, port }: Attempt): boolean {
-  // A replica may be sent to itself by its service's address.
+  // Always permit a container to reach itself: its connection to its own service may be balanced back to it.
   if (client.address === server.address && client.name === server.name) return true;
   const selectors = selectorsOf(client);
   const covers = (grant: Grant): boolean =>

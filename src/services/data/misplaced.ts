@@ -20,7 +20,10 @@ export interface SpreadProject {
 
 export interface MisplacedContainer {
   readonly service: string;
-  /** The service of which it is a second copy. The keys differ after a rename. */
+  /**
+   * The service, placed on another host, that this container duplicates. Its key differs from `service` if the service
+   * was renamed.
+   */
   readonly original: RecordedService;
 }
 

@@ -83,8 +83,8 @@ export interface LearnerComparisons {
 }
 
 /**
- * Finds the learners whose state has diverged. Those that matter most for `target` are compared now; the others count
- * as diverged if they have reported so themselves.
+ * Finds the learners whose state differs from this voter's. The learners that a change of `target`'s role would promote
+ * first are compared now. The others count as diverged only if they have reported a divergence themselves.
  */
 export async function compareLearners(
   replica: Replica,
@@ -152,8 +152,8 @@ async function sessions(replica: Replica, voters: readonly ReplicaId[]): Promise
     connected.map(async (voter) => {
       const request = { method: 'whereabouts', replicas: voters } as const;
       const response = await replica.ask(voter, request, deadline(RESPONSE_MS));
-      // A voter that does not respond counts as connected to nobody. After a power loss, the others still list it for a
-      // while.
+      // Treat a voter that does not respond as connected to nobody. It may have lost power, in which case the other
+      // voters still report a connection to it for a while.
       return [
         voter,
         response?.kind === 'whereabouts' ? response.known.map((one) => one.replica) : [],

@@ -1,4 +1,4 @@
-/** Has another host run `why` or the checks of `doctor`, and runs them here when another host requests it. */
+/** Runs `why` and the checks of `doctor` remotely: sends such requests to other hosts, and handles theirs. */
 import type { WhyAnswer } from '../../../api/answers.ts';
 import type { ReportedCheck } from '../../../api/checks.ts';
 import type { Params } from '../../../api/protocol.ts';
@@ -59,7 +59,7 @@ export function whyOnHost(
   { node, ...params }: Params<'hostWhy'>,
 ): Promise<WhyAnswer> {
   const { agent, signal } = operation;
-  // The rate limit is for other hosts.
+  // If the named host is this one, run `why` directly, so that the rate limit for remote requests does not apply.
   if (memberNamed(operation, node).nodeId === agent.cluster.nodeId) return why(agent, params, signal);
   return diagnose(operation, node, { ...params, method: 'why' });
 }

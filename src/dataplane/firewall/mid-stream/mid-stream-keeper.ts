@@ -2,7 +2,8 @@
  * Resumes the TCP connections that conntrack has lost, as after a flush of the firewall. The rules of
  * rules/common/mid-stream.ts record the packets from the middle of such connections. This class finds each one's client
  * in this host's sockets, and writes a conntrack entry in the client's direction. A permitted connection then goes on
- * with its next retransmission, and the ordinary rules drop a forbidden one whose server was taken for the client.
+ * with its next retransmission. A forbidden connection may have passed because conntrack mistook its server for the
+ * client; once the entry has the right direction, the ordinary rules drop it.
  *
  * The nftables sets that record the packets are polled. Logging the packets would be quicker, but a kernel
  * without nflog would refuse the whole table.

@@ -11,11 +11,11 @@ import { ipAdd } from '../../../lib/net/ip.ts';
 export const IPTABLES = { 4: 'iptables', 6: 'ip6tables' } as const;
 
 /**
- * What a host may lack of iptables.
+ * Why iptables cannot be used on a host.
  *
  * `program`: iptables is not installed.
- * `modules`: the kernel has no extensions for it, as on RHEL 10 without kernel-modules-extra.
- * `table`: its table `filter` holds the administrator's native rules, which it cannot read.
+ * `modules`: the kernel lacks the iptables extensions, as on RHEL 10 without kernel-modules-extra.
+ * `table`: the table `filter` holds rules that were written with nft, which iptables cannot read.
  */
 export type IptablesLack = 'program' | 'modules' | 'table';
 
@@ -150,8 +150,9 @@ export function asPrefix(address: string): string {
 }
 
 /**
- * A subnet as the prefixes that a rule for every packet should match. For a /24, iptables-nft loads three bytes, which takes the
- * kernel two function calls. It tests both halves inline, which makes container traffic 1 to 2 % faster.
+ * Splits an IPv4 /24 into two /25s, for rules that every packet meets; other subnets stay whole. iptables-nft matches a
+ * /24 by loading three bytes, which costs the kernel two function calls, whereas a /25 is matched inline. This makes
+ * container traffic 1 to 2 % faster.
  */
 export function quickPrefixes(subnet: Cidr): readonly Cidr[] {
   if (cidrFamily(subnet) !== 4 || cidrLength(subnet) !== 24) return [subnet];

@@ -23,7 +23,7 @@ export class SelectiveNft {
   /** The tables on which nft has crashed. Each crash may leave a core dump, so a table is tried again only when its objects change. */
   #crashing: readonly TableInfo[] = [];
 
-  /** `isSkipped` names the tables that the ruleset may lack. */
+  /** `isSkipped` selects the tables that `listRuleset` leaves out when it has to list the tables one by one. */
   constructor(run: Exec, index: TableIndex, isSkipped: (table: TableInfo) => boolean) {
     this.#run = run;
     this.#index = index;

@@ -37,7 +37,7 @@ export class Directory {
     this.services = services.filter(({ isShadowed }) => !isShadowed);
   }
 
-  /** The part that is on the shared network. */
+  /** This directory without the named networks: only the network that every cluster has, the "shared" one. */
   get shared(): Directory {
     return this.on(undefined);
   }
@@ -107,7 +107,10 @@ export class Directory {
     return this.hosts.filter(({ names }) => names.includes(name));
   }
 
-  /** Whether a name belongs to a Compose project: one of its containers holds it, or a host remembers it. */
+  /**
+   * Whether a DNS name belongs to a Compose project: one of the project's containers has the name, or a host lists it
+   * in `ownedNames`, where it stays while no container has it.
+   */
   projectHas(project: string, name: string): boolean {
     const key = ownedNameKey(project, name);
     return (
@@ -145,8 +148,8 @@ function serviceTarget(service: Service): Target {
 }
 
 /**
- * The part of a host that is on one network. Each name that a named network remembers is listed as a stopped
- * container, which has no addresses.
+ * Reduces a host's containers and names to those on one network. On a named network, each of `ownedNames` (names that
+ * stay reserved while no container has them) becomes an entry without addresses, like a stopped container.
  */
 function partOn(host: CatalogHost, network: string | undefined): CatalogHost {
   const { containers, ownedNames } = namesOn(host, network);

@@ -10,8 +10,8 @@ import { resolveQualified, resolveShort } from './network-lookup.ts';
 import { tasksOf } from './target.ts';
 
 /**
- * The containers that `tasks.NAME` lists; null if the name has another form, or no container runs. Every
- * other meaning of a name comes first.
+ * Resolves `tasks.NAME` to the running containers behind NAME. Null if there are none, if `asked` has another form, or
+ * if it means a container called `tasks` on the network NAME. Callers try the ordinary lookup of `asked` first.
  */
 export function resolveTasks(scope: Scope, client: Client, asked: string): Meaning {
   const name = nameAfterTasks(asked);

@@ -10,9 +10,9 @@
  * does not evict the records of other containers.
  *
  * Without CAP_PERFMON the verifier is stricter, in ways that differ between kernel releases. To satisfy all of them, the
- * program has no loop, reads the packet only through a helper, and initializes the stack that the helper writes to. It
- * writes whole 64-bit words to the stack, except for SCRATCH, which is the upper half of one: some kernels take a smaller
- * write to the start of a word for a saved register, and then reject the next write to that word.
+ * program has no loop, reads the packet only through a helper, and initializes the stack that the helper writes to.
+ * It also writes to the stack in whole 64-bit words: some verifiers treat a shorter write to the start of a word as a
+ * register spill, and then reject the next write to that word. The 32 bits at SCRATCH are safe as a word's upper half.
  */
 import {
   type Code,
@@ -31,9 +31,12 @@ import {
 
 /** The version of the keys and records. Raise it when their meaning changes: an agent inherits only maps of its own version. */
 export const LAYOUT = 1;
-/** A period lasts 2^34 ns, about 17 seconds. */
+/** A key's period is the clock in ns, shifted right by this many bits. It changes about every 17 seconds. */
 export const PERIOD_BITS = 34;
-/** The senders of one query that are recorded in a period. Further ones share the slot with this number. */
+/**
+ * How many senders of the same query get a slot of their own in one period. Later senders all overwrite one extra slot,
+ * with this index, which is read as "sender unknown".
+ */
 export const SENDERS_MAX = 3;
 /** The queries of one cgroup that go to the first table in each window of 2^28 ns: about a thousand a second. */
 const QUOTA = 256;
@@ -45,7 +48,7 @@ const CGROUP_LEVELS = 8;
 export const KEY = { id: 0, type: 8, nameHash: 16, period: 24, slot: 32, bytes: 40 } as const;
 export const RECORD = { sentAt: 0, cgroup: 8, ancestors: 16, bytes: 16 + 8 * CGROUP_LEVELS } as const;
 export const COUNTER = { window: 0, queries: 4, bytes: 8 } as const;
-/** Cgroups whose ids are equal modulo this prime share a quota. */
+/** The number of counters for QUOTA, a prime. A cgroup uses the counter at its id modulo this number. */
 export const QUOTA_COUNTERS = 4093;
 
 const SKB = { protocol: 16, interfaceIndex: 40 };

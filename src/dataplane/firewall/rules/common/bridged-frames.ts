@@ -1,9 +1,10 @@
 /**
- * Lets frames pass that only cross a foreign bridge, as between virtual machines. With br_netfilter they run through the
- * hooks of routed packets, and the guests may use the cluster's addresses or VXLAN port among themselves.
+ * Exempts frames that only cross a foreign bridge (one that is not tsflannel's, Docker's or Podman's) from our filters.
+ * With br_netfilter, frames between virtual machines on such a bridge run through the same hooks as routed packets, and
+ * would be dropped if they happened to use the cluster's addresses or VXLAN port.
  *
- * Before routing, nothing tells such a frame from a forged packet. So the source checks of packets from foreign bridges are
- * put off until after routing. A host without foreign bridges gets none of these rules. Pure.
+ * Before routing, such a frame looks like a packet with a forged source. So for packets from foreign bridges, the
+ * source address is checked only after routing. A host without foreign bridges gets none of these rules. Pure.
  */
 import { isMatchable, nftName } from '../../../../linux/firewall/interface-names.ts';
 import { type Chain, type NamedSet, regularChain } from '../../../../linux/firewall/nft/nft-description.ts';
@@ -15,8 +16,8 @@ import { isNetworkBridge } from '../networks/bridge-filter.ts';
 /** Matches the bridges of Docker's and Podman's networks, unless a user has named them. */
 const RUNTIME_BRIDGE = /^(br-[0-9a-f]{12}|podman\d+)$/;
 /**
- * The kinds of device that can sit on top of a bridge. A frame for one passes prerouting only once, as the
- * bridge's.
+ * The kinds of device that can sit on top of a bridge. At prerouting, a packet for such a device appears to come from
+ * the bridge, and skips the source checks. Later hooks see the device itself, so they must check its packets too.
  */
 const STACKED = '{ "ipvlan", "macvlan", "vlan" }';
 
@@ -74,8 +75,10 @@ export function exemptBridged(
     `${staysOnBridge} accept`,
     ...checks.map((rule) => rule.replace(/ accept$/, ' return')),
   ];
-  // At postrouting a bridged frame has no input interface, like the host's own packets. Those have a local source, which a
-  // guest may use too, and no Ethernet header yet.
+  // Recognize bridged frames at postrouting. They have no input interface there, but neither have the host's own
+  // packets. Either of two signs tells them apart: a source that is not local, or an Ethernet header (its EtherType),
+  // which the host's packets do not have yet. The second covers a virtual machine that uses one of the host's
+  // addresses.
   const matches = ['fib saddr type != local', `@ll,96,16 ${ip === 'ip' ? '0x800' : '0x86dd'}`].map(
     (match) => `iif 0 oifname ${bridges} ${match}`,
   );

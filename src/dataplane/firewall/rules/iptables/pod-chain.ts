@@ -58,8 +58,8 @@ export function repairPodChain(table: ChainTable, pods: PodChain | null): readon
 }
 
 /**
- * The place of a second jump to the pods' accepts, before a final drop in DOCKER-USER. Members and allowed
- * sources need it, because only traffic between pods bypasses that drop through DETOUR_CHAIN.
+ * Where to insert a second jump to POD_CHAIN if DOCKER-USER ends by dropping everything else. DETOUR_CHAIN takes only
+ * pod-to-pod traffic past that drop, so traffic from cluster hosts and allowed sources must be accepted before it.
  */
 function placeAfterDetour(table: ChainTable, pods: Pods): readonly Place[] {
   const detour = parseChain(table, DOCKER_USER).findIndex(isDetour);
@@ -81,8 +81,8 @@ function findPlace(table: ChainTable, pods: Pods, chain: string): Place {
 }
 
 /**
- * Whether the jump to the pods' accepts belongs inside `chain`, which has the final drop, rather than before
- * the jump to `chain`.
+ * Whether to put the jump to POD_CHAIN inside `chain`, which ends in a drop, rather than before the jump to `chain`.
+ * True if `chain` also has selective drops, which should apply to pods, and has no other caller.
  */
 export function takesAccepts(table: ChainTable, chain: string): boolean {
   return hasFilters(table, chain) && !isShared(table, chain);

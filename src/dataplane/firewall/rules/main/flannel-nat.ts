@@ -1,4 +1,7 @@
-/** The masquerade of flannel-chains.ts in the main table, for a node whose iptables cannot have it. Pure. */
+/**
+ * flannel's masquerade rules as an nftables chain, for a host that cannot use iptables' table `nat`. Other hosts get
+ * these rules from iptables/flannel-chains.ts. Pure.
+ */
 import { POSTROUTING } from '../../../../linux/firewall/hooks.ts';
 import { hasMark, KUBE_PROXY_MASQUERADE } from '../../../../linux/firewall/marks.ts';
 import { baseChain, type Chain } from '../../../../linux/firewall/nft/nft-description.ts';
@@ -14,7 +17,8 @@ export function flannelNatChain({ config, family: { network, subnet }, ip, f }: 
   const masquerade = config.randomFully ? 'masquerade fully-random' : 'masquerade';
   return [
     baseChain(NFT_MASQUERADE_CHAIN, POSTROUTING.flannelNat, [
-      // The source stays for kube-proxy to translate, between pods, and on the way to this node's pods.
+      // Do not masquerade packets that kube-proxy will masquerade itself, packets from this node's pods to the pod
+      // network, or packets to this node's pods.
       `${hasMark(KUBE_PROXY_MASQUERADE)} return`,
       `${ip} saddr ${subnet} ${ip} daddr ${network} return`,
       `${ip} daddr ${subnet} return`,

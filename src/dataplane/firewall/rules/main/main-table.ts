@@ -1,6 +1,7 @@
 /**
- * Describes our main nftables table in one address family. docs/internals/firewall.md says what each chain is for. In nftables a
- * drop is final and an accept is not: another table may still drop a packet that ours accepts. Pure.
+ * Describes our main nftables table in one address family. "The main table" in docs/internals/firewall.md gives an
+ * overview of its filters and NAT. In nftables a drop is final and an accept is not: another table may still drop a
+ * packet that ours accepts. Pure.
  */
 
 import { cidrBase, cidrFamily, cidrLength } from '../../../../lib/net/cidr.ts';
