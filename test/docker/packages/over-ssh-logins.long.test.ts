@@ -52,7 +52,9 @@ function useHosts(): void {
       startDocker(await startServer(await lab.host(name, { l2, address, gateway: '10.0.0.1' })));
     laptop = await lab.host('laptop', { l2, address: '10.0.0.10/24' });
     [a, b] = await Promise.all([start('host-a', '10.0.0.11/24'), start('host-b', '10.0.0.12/24')]);
-    mkdirSync(join(directory, 'bin'), { recursive: true });
+    // An earlier lab has left its hosts' keys, and programs that stand in for ssh.
+    for (const name of ['known', 'bin']) rmSync(join(directory, name), { recursive: true, force: true });
+    mkdirSync(join(directory, 'bin'));
   });
 }
 
