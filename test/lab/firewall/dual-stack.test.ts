@@ -170,11 +170,12 @@ test.each([
   },
 );
 
-test('a disabled address family loses its rules, but forwarding stays on for its containers', async () => {
+test('a disabled address family keeps only its filters, and forwarding stays on for its containers', async () => {
   const { firewall } = firewallOn(b);
   const four = { ...configB, families: configB.families.slice(0, 1) };
   expect([await firewall.apply(four), await firewall.apply(four)]).toEqual(['updated', 'unchanged']);
-  expect(await b.run(['nft', 'list', 'tables'])).not.toContain('ip6 tsflannel');
+  const table = await b.run(['nft', 'list', 'table', 'ip6', 'tsflannel']);
+  expect(table.match(/(?:chain|set|map) tsf-\S+/g)).toEqual(['chain tsf-subnet-filter']);
   const rules = await b.run(['ip6tables-save']);
   expect([rules.includes('TSFLANNEL-ROUTING'), rules.includes('TSFLANNEL-FORWARD')]).toEqual([true, false]);
   expect(await b.sysctl('net.ipv6.conf.all.forwarding')).toBe('1');
