@@ -319,7 +319,7 @@ describe.concurrent.each(ENGINE_CASES)(
       expect(await isBlocked(externalHost, box.ipv6, 8080)).toBe(true);
     });
 
-    test.sequential('the printed step removes the subnet filter for good', async () => {
+    test.sequential('the printed step removes the subnet filter permanently', async () => {
       const [, step = ''] = /remove it with "(rm .* nft delete table ip6 tsflannel)"/.exec(saidByLeave) ?? [];
       await onMachine(agent, ['sh', '-ec', step.replace('systemctl daemon-reload', 'true')]);
       await onMachine(agent, agent.commandLine(['down']));

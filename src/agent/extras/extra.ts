@@ -131,7 +131,7 @@ export class Extra {
     if (this.#supervisor !== null) createGuard(this.#supervisor)(() => call(this.#hooks));
   }
 
-  /** Closes the extra for good. Events arrive until it has closed, because DNS needs them for its last responses. */
+  /** Closes the extra permanently. Events arrive until it has closed, because DNS needs them for its last responses. */
   async close(): Promise<void> {
     await this.#restarter.close();
     await this.#stopped;

@@ -163,7 +163,7 @@ export function markError(dataDir: string, mark: Mark): TsflannelError {
 
 /**
  * The error for a copy whose original still runs, but without an agent. The copy is not marked, because the
- * original may be about to be shut down for good.
+ * original may be about to be shut down permanently.
  */
 export function subnetInUse(dataDir: string): TsflannelError {
   return TsflannelError.of(

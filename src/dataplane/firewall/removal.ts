@@ -128,7 +128,7 @@ export class Removal {
     const { [f]: found, ...otherFilters } = filters;
     const interfaces = await this.#parts.interfaces();
     // Drop `closed` from observed.json. Only the nftables table and its systemd drop-in then list the blocked
-    // subnets, so the user can unblock them for good by deleting those two.
+    // subnets, so the user can unblock them permanently by deleting those two.
     const { closed: recorded, ...before } = (await records.readObserved())[f];
     const closed =
       f === 6 ? (recorded ?? (await subnetFilter.readClosed(FORWARDING[f] in sysctls))) : undefined;

@@ -182,7 +182,7 @@ export class OldHost {
   async startsSince(project: string, service: string, since: number): Promise<readonly string[]> {
     const label = [`${COMPOSE_LABEL}.project=${project}`, `${COMPOSE_LABEL}.service=${service}`];
     const { now } = await this.engine();
-    if (now < since) return []; // the clock was set back
+    if (now < since) return []; // the clock was rolled back
     const query = `since=${since.toFixed(3)}&until=${now.toFixed(3)}&${filters({ event: ['start'], label })}`;
     const events = await this.#api.text(`/events?${query}`, { isSeparate: true });
     return [...events.matchAll(/"ID":"([0-9a-f]{64})"/g)].map(([, id = '']) => id);
