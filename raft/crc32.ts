@@ -1,5 +1,5 @@
 /** CRC-32 from Node. It is the newest function of Node that the library uses, so its absence means that Node is too old. */
-// A named import would fail with a SyntaxError before any code can explain it.
+// Use the default import: on an old Node, a named import would throw a SyntaxError before the check below runs.
 import zlib from 'node:zlib';
 
 if (typeof zlib.crc32 !== 'function')

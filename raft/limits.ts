@@ -108,7 +108,7 @@ export const DATAGRAM_SUSPECT_MS = 500;
  */
 export const DATAGRAM_BLOCKED_MS = 1_000;
 /**
- * How long a peer has to acknowledge our response with its own next datagram, before we send it a probe. Longer than
+ * How long we wait for a peer's next datagram to acknowledge our response, before we send the peer a probe. Longer than
  * LEARNER_HEARTBEAT_MS, or every learner would probe its leader between two heartbeats.
  */
 export const DATAGRAM_TURN_MS = 1_500;
@@ -192,10 +192,7 @@ export const SEEN_MS = 1_000;
 export const WRITE_REPORTS = 4;
 /** Most unsent bytes of one session. Above this, Raft messages are dropped and requests fail. */
 export const SESSION_QUEUE_BYTES_MAX: number = 4 << 20;
-/**
- * Most unsent bytes of snapshot chunks in one session: a full window, and the same window once more when it is sent
- * again.
- */
+/** Most unsent bytes of snapshot chunks in one session: a full send window plus its retransmission. */
 export const SESSION_BULK_BYTES_MAX: number = 2 * MAX_SNAPSHOT_INFLIGHT_BYTES;
 /** After SESSION_PING_MS without a received byte we send a ping; after SESSION_SILENCE_MS_MAX we close the session. */
 export const SESSION_PING_MS = 5_000;
@@ -227,8 +224,9 @@ export const HANDSHAKES_MAX = 16;
  */
 export const STREAM_AFFINITY_MS = 100;
 /**
- * Most entries kept before the snapshot for a follower that lags but still responds. More are kept only while they are
- * smaller than the snapshot. A follower that is further behind gets the snapshot.
+ * Most log entries that compaction keeps behind the snapshot for a follower that lags but still responds. The limit may
+ * be exceeded while the kept entries are smaller in total than the snapshot. A follower that is further behind gets the
+ * snapshot.
  */
 export const LAGGING_ENTRIES = 10_000;
 

@@ -77,7 +77,9 @@ export class Journal {
     this.#thenSend = [];
   }
 
-  /** Records that the log was cut at `from`. The disk needs the cut only if it was given those entries. */
+  /**
+   * Records that the log was truncated at `from`. The log on disk is truncated only if it was given those entries.
+   */
   truncated(from: LogIndex): void {
     if (from <= this.#submitted) {
       this.#truncateFrom =

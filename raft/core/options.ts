@@ -53,10 +53,7 @@ export interface RaftOptions {
   readonly electionTimeoutMsMax: number;
   readonly retransmitMsMin: number;
   readonly retransmitMsInitial: number;
-  /**
-   * How long the leader waits for a new entry to carry a new commit index, before it sends the index by
-   * itself.
-   */
+  /** How long the leader waits to piggyback a new commit index on a new entry, before it sends the index alone. */
   readonly commitNoticeMs?: number;
   readonly snapshotRetryMs: number;
   readonly snapshotChunkBytes: number;

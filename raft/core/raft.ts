@@ -260,7 +260,10 @@ export class RaftCore {
     return this.#replica.journal.stable;
   }
 
-  /** The hard state, for writing the commit index alone. Valid only while no other write is waiting. */
+  /**
+   * The current hard state, for a write that only updates the commit index. Valid only while no other write is
+   * waiting.
+   */
   get hardState(): HardState {
     return this.#replica.hardState;
   }
@@ -308,7 +311,7 @@ export class RaftCore {
   }
 
   #at(now: number): ReplicaState {
-    // `assert` would build its message for every input. The negated comparison also catches NaN.
+    // Avoid `assert`, whose message would be built on every call. The negated comparison also catches NaN.
     if (!(now >= this.#replica.now))
       throw new InvariantError(`time went back from ${this.#replica.now} to ${now}`);
     this.#replica.now = now;

@@ -470,7 +470,7 @@ export class RaftNode<Result> implements AsyncDisposable {
       if (!isCancelled()) this.#applyHeldBack();
       if (snapshot === null) return;
       this.#snapshots.stateBytes = snapshot.data.length;
-      // Write the data first, so that new entries do not wait for all of it when the snapshot is adopted.
+      // Write the snapshot's data ahead of the compaction, so that writes of new entries need not wait for that data.
       await this.#options.storage.stageSnapshot(snapshot);
       this.counters.snapshotsMade += 1;
       this.#input(() => this.#core.compact(snapshot));

@@ -18,7 +18,7 @@ const VOTERS_MAX = 7;
 export class FaultPolicy {
   readonly #cluster: SimulatedCluster;
   readonly #random: Random;
-  /** The replicas that are or were members. The disks forget a removed id once they have compacted their logs. */
+  /** The replicas that are or were members. Kept here because log compaction erases removed ids from the disks. */
   readonly #everMembers = new Set<ReplicaId>();
 
   constructor(cluster: SimulatedCluster, random: Random) {

@@ -87,8 +87,8 @@ export class LogMirror {
       this.#entries.length = Math.max(0, Math.min(this.#entries.length, truncateFrom - this.#base - 1));
       this.#configurations = this.#configurations.filter((placed) => placed.index < truncateFrom);
     }
-    // A snapshot from another replica may leave a gap after the old log, or replace a log that ends in a different
-    // entry at the same index.
+    // Rebase before appending if a snapshot from another replica leaves a gap after the old log, or ends at the
+    // log's last index with a different term.
     const next = entries[0]?.index ?? compactTo ?? 0;
     const contradicts =
       snapshot?.meta.last.index === this.last.index && snapshot.meta.last.term !== this.last.term;

@@ -194,7 +194,8 @@ export class Nemesis {
   #rollBack(): boolean {
     const sound = [...this.#cluster.replicas.values()].filter((replica) => replica.disk.isSound);
     for (const { id, disk } of sound) {
-      // Never copy the disk of a cluster with one voter, which would answer clients before any peer could refuse it.
+      // Never copy the disk of a cluster with one voter: after a rollback, that voter would answer clients before any
+      // peer could refuse it.
       if (disk.configurations().some(({ voters }) => voters.length === 1)) continue;
       if (disk.copied !== null && !this.#random.chance(COPIED_AGAIN)) continue;
       disk.copy();

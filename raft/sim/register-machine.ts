@@ -26,7 +26,7 @@ export class RegisterMachine implements StateMachine<number> {
     return previous;
   }
 
-  /** Returns the pieces of a copy of the state, because the pieces are taken later. */
+  /** Returns the snapshot in pieces. The state is copied first, because the pieces are generated lazily. */
   snapshot(): Iterable<Uint8Array> {
     return pieces(this.#registers.slice(), this.#digest);
   }

@@ -42,8 +42,8 @@ export interface SwarmParameters {
    */
   readonly handicap: 'blocked-streams' | 'hung-disk' | null;
   /**
-   * The time that each sync takes on a slow disk. Most of the initial replicas have one, until the cluster has replaced
-   * a leader in the recovery phase. By default no disk stays slow.
+   * The time that each sync takes on a slow disk. Most of the initial replicas have a slow disk, until the cluster
+   * has replaced a leader in the recovery phase. By default no disk stays slow.
    */
   readonly slowSyncMs?: number;
   /** True if the autopilot decides about the membership; false if the membership changes at random. */

@@ -12,7 +12,7 @@ interface Event {
 export class Timeline {
   #now = 0;
   #order = 0;
-  /** A binary heap: the parent of element i is element (i - 1) >> 1 and never later. */
+  /** A binary min-heap by time. The parent of element i is element (i - 1) >> 1. */
   readonly #heap: Event[] = [];
 
   /** Milliseconds since the start of the simulation. */

@@ -1,7 +1,7 @@
 /**
- * Opens the files of a Raft database: LevelDB's own, and the fence file, which records the latest write to reveal lost
- * ones. First verifies LevelDB's tables, because a damaged table can abort the process. Tells damage apart from other
- * errors, such as a lock or a full disk.
+ * Opens the files of a Raft database: LevelDB's own, and the fence file, which records the latest write so that lost
+ * writes can be detected. First verifies LevelDB's tables, because a damaged table can abort the process. Tells
+ * damage apart from other errors, such as a lock or a full disk.
  */
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';

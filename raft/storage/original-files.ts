@@ -1,10 +1,10 @@
 /**
- * Keeps the files of a database until it is verified. While LevelDB opens, it converts its logs into a table and deletes
- * them, even if it has skipped parts that were damaged or could not be read. So the files first get hard links in a
- * subdirectory, from which a start that fails puts them back.
+ * Backs up the files of a database until it is verified. While LevelDB opens, it converts its logs into a table and
+ * deletes them, even if it has skipped parts that were damaged or could not be read. So the files are first
+ * hard-linked into a subdirectory, and restored from there if the start fails.
  *
- * The subdirectory's name contains a digest of the fence file (fence.ts), which every successful start rewrites. So the
- * links of an interrupted start are used only if the database has not been used since, by any version.
+ * The subdirectory's name contains a digest of the fence file (fence.ts), which every successful start rewrites. So
+ * the links of an interrupted start are used only if the database has not been used since, by any version.
  */
 import { createHash } from 'node:crypto';
 import { copyFile, link, mkdir, open, readdir, rename, rm } from 'node:fs/promises';
@@ -35,14 +35,15 @@ export class OriginalFiles {
     return (await readdir(this.#directory)).includes(this.#name);
   }
 
-  /** Keeps the present files. `liveTables` names the tables that the manifest lists. */
+  /** Backs up the current files. `liveTables` names the tables that the manifest lists. */
   async keep(liveTables: ReadonlySet<string>): Promise<void> {
     await this.discard();
     const names = await levelFiles(this.#directory);
     if (names.length === 0) return;
     await mkdir(this.#incomplete);
     for (const name of names) {
-      // LevelDB may overwrite an unlisted table in place, and if the manifest has lost its end, that table holds data.
+      // Copy a table that the manifest does not list, instead of linking it: LevelDB may overwrite it in place, and
+      // if the manifest was truncated, the table still holds needed data.
       const mayBeOverwritten = name.endsWith('.ldb') && !liveTables.has(name);
       const duplicate = mayBeOverwritten ? copyDurably : linkOrCopy;
       await duplicate(join(this.#directory, name), join(this.#incomplete, name));
@@ -55,7 +56,8 @@ export class OriginalFiles {
   /** Puts the kept files back, and deletes LevelDB's newer ones. The database must be closed. */
   async restore(): Promise<void> {
     const originals = await levelFiles(this.#path);
-    // CURRENT selects the manifest and with it all other files, so the database is complete at every step.
+    // Restore CURRENT last. It selects the manifest and with it all other files, so the database is complete at every
+    // step.
     for (const name of originals) if (name !== 'CURRENT') await this.#putBack(name);
     if (originals.includes('CURRENT')) await this.#putBack('CURRENT');
     for (const name of await levelFiles(this.#directory)) {

@@ -157,7 +157,7 @@ export class Acceptor {
     }
     unproven.timeoutMs = QUEUED_HANDSHAKE_TIMEOUT_MS;
     socket.setTimeout(unproven.timeoutMs);
-    // Drop the positions during the wait, or a thousand callers would each keep a copy of a thousand
+    // Drop the peers' disk positions during the wait, or a thousand callers would each keep a copy of a thousand
     // positions.
     unproven.seen = new Map();
     const leave = this.#options.queue.add(() => {

@@ -82,7 +82,7 @@ export function dial<T>(options: DialOptions<T>): Promise<T> {
       stream.socket.once('connect', () => {
         clearTimeout(timer);
         timer = setTimeout(expire, QUEUED_HANDSHAKE_TIMEOUT_MS);
-        // The kernel ends the wait if the server's host has vanished or restarted.
+        // TCP keepalive ends the wait in the server's queue if the server's host has vanished or restarted.
         stream.socket.setKeepAlive(true, SESSION_PING_MS);
       });
     }

@@ -30,8 +30,8 @@ export interface Witness {
 }
 
 /**
- * A peer knows a later position of this replica's disk than the present one, so writes are lost. The replica must never
- * vote or acknowledge entries again.
+ * Reports that this replica's disk has lost writes: a peer has seen a later `DiskPosition` than the disk has now. The
+ * replica must never vote or acknowledge entries again.
  */
 export class RolledBackError extends Error {
   override readonly name = 'RolledBackError';

@@ -1,6 +1,7 @@
 /**
  * The addresses of one peer at which a TLS handshake has not led to a session, for example because another host has
- * responded. Hundreds of callers would keep that host busy, so each failure doubles a pause for its address. Pure.
+ * responded. Each failure doubles the pause before that address is dialled again, so that hundreds of retrying replicas
+ * do not keep the other host busy. Pure.
  */
 import { LONG_BACKOFF_MS_MAX } from '../limits.ts';
 import { type Endpoint, isSameEndpoint } from './transport.ts';

@@ -1,10 +1,10 @@
 /**
- * The callers that wait for their TLS handshake. A caller offers to wait by sending WAITING_SERVER_NAME as the SNI of
- * its ClientHello, which arrives before any costly step. Other callers, such as voters and joining hosts, never get
- * here.
+ * A queue of incoming connections (callers) that wait for their TLS handshake. A caller opts in by sending
+ * WAITING_SERVER_NAME as the SNI of its ClientHello, which arrives before any costly step. Other callers, such as
+ * voters and joining hosts, bypass the queue.
  *
- * Handshakes wait in the same TurnQueue as the work of the open sessions, so a replica accepts new peers only as fast
- * as it can serve them.
+ * Handshakes wait in the same TurnQueue as the work of the open sessions, so a replica accepts new peers only as
+ * fast as it can serve them.
  */
 import type { TurnQueue } from './turn-queue.ts';
 
@@ -51,8 +51,8 @@ export class HandshakeQueue {
   }
 
   /**
-   * Begins the next batch of handshakes, unless connections are still being accepted. Node accepts one connection in
-   * each turn, and accepting comes first because a voter may be waiting in the kernel's queue.
+   * Begins the next batch of handshakes, unless connections are still being accepted. Node accepts one connection
+   * per turn of the event loop, and accepting comes first because a voter may be waiting in the listen backlog.
    */
   #step(): void {
     this.#isPlanned = false;

@@ -2,10 +2,11 @@
  * Chooses the session that a pair of replicas uses when it has more than one. Both sides come to the same choice:
  *
  * - A new session replaces the current one, which stays open for REPLACED_GRACE_MS, so that its requests can finish.
- *   It must respond to a ping, or TCP could still deliver requests that were given up during an outage.
+ *   The old session is closed sooner if it does not respond to a ping, because TCP could otherwise still deliver
+ *   requests that were given up during an outage.
  * - But if both replicas connect at the same time, they keep the session that the lower id dialled.
- * - That looks the same as a restart of the higher id while its old session still seems alive. So the session that is
- *   kept must respond to a ping, or it is closed and the new one takes its place.
+ * - Simultaneous connections look the same as a restart of the higher id while its old session still seems alive. So
+ *   the session that is kept must respond to a ping, or it is closed and the new one takes its place.
  */
 import { REPLACED_GRACE_MS } from '../limits.ts';
 import type { DatagramKeys } from './datagram-keys.ts';

@@ -28,7 +28,7 @@ export class ReadBacklog {
 
   /**
    * True if this turn has read as many datagrams as Node allows, and most were authentic. A flood of foreign datagrams
-   * does not count: it may push out the peers' datagrams, and then the stream has to take over.
+   * is no backlog: it may displace the peers' datagrams, and then messages must fall back to the TLS stream.
    */
   get #isTurnFull(): boolean {
     return this.#readThisTurn >= DATAGRAMS_PER_TURN && 2 * this.#authenticThisTurn > this.#readThisTurn;

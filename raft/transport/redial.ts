@@ -132,8 +132,8 @@ export class Redialer {
   async #dial(): Promise<void> {
     const { signal } = this.#abort;
     this.#attemptStartMs = performance.now();
-    // With a backoff factor, every second attempt goes to the address that last worked. A round through all
-    // addresses would take minutes, although most peers return at the same address.
+    // With a backoff factor above 1, every second attempt goes to the address that last worked. Most peers return
+    // at the same address, and trying all addresses in turn would take minutes.
     const repeatsLastGood = this.#factor > 1 && this.#failures % 2 === 1;
     const attempt = repeatsLastGood ? this.#lastGood : this.#attempts;
     try {
@@ -167,7 +167,8 @@ export class Redialer {
   #backoffMsMax(factor: number): number {
     if (this.#isInboundOnly()) return INBOUND_PEER_BACKOFF_MS_MAX;
     if (this.#options.hasLowPriority?.()) return LONG_BACKOFF_MS_MAX;
-    // A slow peer's accept queue drains only if all callers together slow down. A peer that is down has no queue.
+    // Back off longer from an overloaded peer, because its accept queue drains only if all callers slow down. A
+    // peer that is down has no queue to drain.
     const scale = this.#options.isPeerOverloaded?.() ? factor ** 2 : factor;
     return Math.min(DIAL_BACKOFF_MS_MAX * scale, LONG_BACKOFF_MS_MAX);
   }

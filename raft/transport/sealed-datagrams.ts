@@ -160,8 +160,8 @@ export class SealedDatagrams {
       const wasPeersTurn = channel.isPeersTurn;
       channel.isPeersTurn = channel.path.isPeersTurn(readUpToMs, heardMs);
       if (channel.isPeersTurn) continue;
-      // If the peer's own datagram was expected but did not come, probe first, before the path can count as
-      // blocked.
+      // If the acknowledgement was expected with the peer's next datagram and none came, send a probe first. Only a
+      // later tick may declare the path blocked.
       if (!wasPeersTurn && channel.path.tick(readUpToMs, Math.max(spoke, heardMs)))
         this.#report('datagrams-blocked', channel);
       this.#probe(channel, nowMs);

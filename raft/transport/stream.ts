@@ -26,7 +26,7 @@ export class FrameStream {
   turns: () => TurnQueue | null = () => null;
   /** True while received bytes wait their turn, and no more are read. */
   isWaiting = false;
-  /** True from the start of a wait until all bytes that have arrived meanwhile are read. */
+  /** True from when reading pauses for the TurnQueue until all bytes that have arrived meanwhile are read. */
   hasBacklog = false;
   #backlogEnd: NodeJS.Immediate | undefined;
   readonly #reader: FrameReader;
@@ -115,7 +115,8 @@ export class FrameStream {
     if (!this.isWaiting) return;
     this.isWaiting = false;
     this.socket.resume();
-    // Tasks that have waited run as immediates, so the event loop reads all sockets before the next one.
+    // End the backlog in the next turn of the event loop. Queued tasks like this one run in setImmediate callbacks, so
+    // the event loop reads all sockets before a callback that is scheduled here.
     this.#backlogEnd = setImmediate(() => {
       this.hasBacklog = false;
       this.onCaughtUp();
