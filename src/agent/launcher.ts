@@ -44,8 +44,8 @@ import { change } from './operations/operation.ts';
 import { leaseStatus, nodeStatus } from './operations/reports/status.ts';
 
 /**
- * How long a start as a service waits for other hosts to say what to do after a rollback. It is short,
- * because Docker waits for the service.
+ * How long an agent that starts as a service waits for other hosts when it gathers recovery advice for a rolled-back
+ * data directory. It is short, because Docker waits for the service.
  */
 const SERVICE_SURVEY_MS = 1_000;
 const NO_HINTS: InterfaceHints = { joins: null, peers: [], families: FAMILIES };
@@ -196,8 +196,8 @@ function ready(agent: Agent, { previous }: HostResources): Ready {
 }
 
 /**
- * The addresses in `init --peers` that have not joined. Empty once the cluster has that many members, because
- * the list is then outdated.
+ * The addresses in `init --peers` that have not joined. Empty once the cluster has as many members as the list has
+ * addresses, because the list is then outdated.
  */
 function awaitedPeers({ replica }: Agent['cluster']): readonly Ip[] {
   const state = replica?.state;

@@ -27,9 +27,9 @@ export class Readiness {
   }
 
   /**
-   * Returns true, and resolves `reached`, once `isSetUp` says that firewall rules, subnet.env and routes are in place. A host
-   * whose subnet was given to another host never gets there and counts as ready too: otherwise systemd would end the agent
-   * that tells the user what to do.
+   * Returns true, and resolves `reached`, once `isSetUp` says that firewall rules, subnet.env and routes are in place.
+   * A host whose subnet was given to another host is never set up, but counts as ready too. Otherwise systemd would
+   * stop the agent, which has to tell the user what to do.
    */
   check(isSetUp: boolean, leaseError: UserError | null): boolean {
     const isReady = isSetUp || leaseError?.code === DISPLACED;
@@ -38,8 +38,9 @@ export class Readiness {
   }
 
   /**
-   * Resolves `reached` although the data plane is not set up, for a host that waits for a VPN: that may start only after
-   * Docker, or in a container. Docker then starts as it does without an agent.
+   * Resolves `reached` after a timeout if the host's interface is still missing, although the data plane is not set up.
+   * The interface may belong to a VPN that starts only after Docker, or in a container. Docker then starts as it does
+   * without an agent.
    */
   limitWaitForInterface(network: HostNetwork): void {
     let waitedMs = 0;

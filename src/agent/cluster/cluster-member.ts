@@ -40,7 +40,10 @@ export interface ClusterMemberOptions {
   readonly network: HostNetwork;
   readonly keys: WireguardKeys;
   readonly respond: Querier['respond'];
-  /** Called after a change of, in this order: the replicated state, the leases, other hosts' container lists. */
+  /**
+   * Called after the replicated state has changed. `onLeases` and `onLists` do the same for the leases and for
+   * other hosts' container lists.
+   */
   readonly onLog: () => void;
   readonly onLeases: () => void;
   readonly onLists: () => void;
@@ -190,11 +193,15 @@ export class ClusterMember implements Querier {
     await this.#replicaParts.close();
   }
 
-  /** Passes the interface on to the parts that use it, once it is clear that this host is no clone. */
+  /**
+   * Reacts to a change of the host's interface: updates the clone check and, once that has passed, wakes the parts
+   * that use the interface.
+   */
   #followInterface(): void {
     this.#copyCheck.update();
     const { state } = this.#copyCheck;
-    // A clone that used the original's lease would draw the original's packets into its own tunnels.
+    // Keep the network disabled during the check: a clone that used the original's lease would draw the original's
+    // packets into its own tunnels.
     this.#options.network.setEnabled(state !== 'checking');
     if (state !== 'passed') return;
 
@@ -267,8 +274,8 @@ export class ClusterMember implements Querier {
   }
 
   /**
-   * Returns false, and ends the agent, if another agent programs this kernel. The start checks that too, but
-   * cannot if there is no lease cache yet, or if the backend was `alloc` then.
+   * Whether this agent may program the kernel. If another agent already does, ends this agent. The same check runs
+   * at startup, but is skipped there if there is no lease cache yet, or if the backend is `alloc` at that time.
    */
   #mayProgram(config: NetworkConfig): boolean {
     try {

@@ -17,7 +17,10 @@ import { type Ip, parseIp } from '../../lib/net/ip.ts';
 
 const INTERVAL_MS = 1_000;
 const ASK_MS = 2_000;
-/** How long all paths to a connected member must be down to suspect the interface. Longer than a peer's start. */
+/**
+ * How long all paths to a connected member must be down before the interface is suspected. Longer than a peer takes
+ * to start.
+ */
 const PATIENCE_MS = 5_000;
 const ASKED_MAX = 5;
 

@@ -38,7 +38,7 @@ export interface ReplicaPartsOptions {
   readonly onObservedAddress: () => void;
 }
 
-/** Starts the tasks, and adds them and their problems to `parts`. Returns the two that the caller uses. */
+/** Starts the tasks, and adds them and their problems to `parts`. Returns the tasks that the caller needs access to. */
 export function startReplicaParts(
   parts: Parts,
   { resources, network, replica, membership, takeBackup, onObservedAddress }: ReplicaPartsOptions,

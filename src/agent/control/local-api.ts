@@ -81,7 +81,10 @@ export interface Ready {
   readonly promotion?: PendingPromotion;
   /** Set if traffic to other hosts, present or future, crosses public addresses without encryption. */
   readonly isExposed?: true;
-  /** A disk that takes no writes, and the features whose firewall rules were refused. Left out if there are none. */
+  /**
+   * The problems of an unwritable disk and of failed features, such as rejected firewall rules. Left out if there are
+   * none.
+   */
   readonly failures?: readonly Problem[];
   /** The commands that open firewalld or ufw for the cluster. Only `init` and `join` look for them. */
   readonly firewallSteps?: readonly Problem[];
@@ -196,7 +199,10 @@ export interface RestoreOptions extends StartOptions {
 export interface RejoinOptions extends StartOptions {
   /** Members to ask for the leader, besides those that this host knows. */
   readonly contacts: readonly Contact[];
-  /** Whether to wait until the timeout for voters that do not respond, although the others have no quorum. */
+  /**
+   * Whether to wait for unreachable voters until the timeout, instead of giving up early when the reachable voters
+   * have no quorum.
+   */
   readonly waitsForVoters?: boolean;
 }
 
@@ -224,8 +230,8 @@ export interface Recovery {
 
 export interface PendingPromotion {
   /**
-   * When this host gets its vote: `soon`, once a second new voter joins (`waits`), or never, because the cluster has
-   * the most voters that it can have (`refused`).
+   * When this host becomes a voter. `soon`: shortly. `waits`: once a second new voter joins. `refused`: never,
+   * because the cluster has the maximum number of voters.
    */
   readonly prospect: 'soon' | 'waits' | 'refused';
   /** The addresses in `init --peers` that have not joined. */

@@ -49,8 +49,8 @@ export async function serveControl(runDir: string, api: AgentApi, log: Log): Pro
 }
 
 /**
- * Removes the socket file and closes the server. Node removes only sockets that it has bound itself. A file that stays
- * counts as stale at the next start.
+ * Removes the socket file and closes the server. Node would not remove the file, because it did not bind the socket
+ * itself. If the removal fails, the next start treats the file as stale.
  */
 async function unlinkAndClose(path: string, server: HttpServer): Promise<void> {
   await rm(path, { force: true }).catch(() => undefined);

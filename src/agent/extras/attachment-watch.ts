@@ -24,7 +24,7 @@ const SETTLE_MS = 250;
  */
 const GRACE_MS = { looseVeth: SETTLE_MS, removedVeth: 3_000 } as const;
 const CHECK_MS = 30_000;
-/** How long a recheck waits for the first list of containers. A runtime that hangs has a problem of its own. */
+/** How long a recheck waits for the first list of containers. A hung runtime is reported as a separate problem. */
 const FIRST_READ_MS = 5_000;
 
 interface Suspect extends Attachment {
@@ -41,7 +41,8 @@ export class AttachmentWatch extends PeriodicCheck {
       log,
       intervalMs: CHECK_MS,
       onError: (error) => {
-        // The kernel interrupts a listing while many interfaces change, and the worker tries again.
+        // Ignore kernel errors: the kernel interrupts a netlink dump while many interfaces change, and the check is
+        // retried.
         if (!(error instanceof KernelError)) throw error;
       },
     });

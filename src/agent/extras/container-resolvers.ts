@@ -135,7 +135,8 @@ export class ContainerResolvers implements AsyncDisposable {
 
   async #readArguments({ engine, onChange }: Sources): Promise<void> {
     const { client } = engine;
-    // Also read them while Docker starts, because it runs containers before it accepts API connections.
+    // Read dockerd's arguments even while it is starting, because it runs containers before it accepts API
+    // connections.
     const isStarting = client === null && !engine.isCurrent;
     if (!isStarting && (client === null || client === this.#argumentsOf)) return;
     const before = this.#daemonArguments;

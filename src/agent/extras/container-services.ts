@@ -136,8 +136,8 @@ export class ContainerServices {
   }
 
   /**
-   * Resolves when the host's programs can use service addresses, unless Docker runs already. Docker's log drivers may
-   * connect to a service as Docker starts, and a container stays stopped if that fails.
+   * Waits until the host's programs can use service addresses, but does not wait if Docker is already running. Docker's
+   * log drivers may connect to a service as Docker starts, and a container stays stopped if that fails.
    */
   async #prepareHostAccess(): Promise<void> {
     const { engine, balancer } = this.#extras;
@@ -214,7 +214,10 @@ export class ContainerServices {
     return this.#undelivered;
   }
 
-  /** Names the running hosts whose changes reach this one neither directly nor through the log. */
+  /**
+   * The problem that lists the running hosts whose container changes reach this host neither directly nor through the
+   * Raft log; null if there are none.
+   */
   #staleProblem(): Problem | null {
     const { replica } = this.#cluster;
     const followsLog = replica !== null && replica.raft.leader !== null;

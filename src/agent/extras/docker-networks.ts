@@ -65,7 +65,10 @@ export const DOCKER_TIMEOUT_MS = 3_000;
 const ROUND_PAUSE_MS = 100;
 const PROPOSAL_TIMEOUT_MS = 10_000;
 
-/** The networks of the cluster's state, each with what the data plane has decided for it; null while they are not known. */
+/**
+ * The cluster's named networks, each with its slice and MTU on this host, or else `pending` or `impossible`. Null
+ * while the networks are not known.
+ */
 export function wantedNetworks({
   snapshot,
   networks,
@@ -96,7 +99,7 @@ export class DockerNetworks implements AsyncDisposable {
    * waits for a quorum.
    */
   readonly #confirmer: Worker;
-  /** The recent changes of each network, by `backoffKey`. */
+  /** The backoff that paces the changes to each network, by `backoffKey`. */
   readonly #backoffs = new Map<string, Backoff>();
   /** The removed networks that Docker no longer has. Updated only while no network is being created. */
   #gone: readonly string[] = [];
@@ -130,7 +133,7 @@ export class DockerNetworks implements AsyncDisposable {
     return this.#options.engine.state?.networks ?? [];
   }
 
-  /** Schedules a comparison. Call it when the named networks, their isolation or Docker's state have changed. */
+  /** Schedules a reconciliation. Call it when the named networks, their isolation or Docker's state have changed. */
   wake(): void {
     this.#reconciler.wake();
     if (this.#gone.length > 0) this.#confirmer.wake();
@@ -228,7 +231,8 @@ export class DockerNetworks implements AsyncDisposable {
     this.#gone = plans.filter(({ state }) => state === 'removed').map(({ id }) => id);
     if (this.#gone.length > 0) this.#confirmer.wake();
     if (this.#duePlans().length > 0) this.#reconciler.wake(ROUND_PAUSE_MS);
-    // No event tells of the end of a retry pause, of a Docker that responds again, or of a marker that the user has deleted.
+    // Poll, because no event signals that a retry pause has ended, that Docker responds again, or that the user has
+    // deleted the marker file.
     const isUnreadable = engine.failure !== null;
     if (plans.some(({ state, step }) => isUnreadable || step !== undefined || state === 'removing'))
       this.#reconciler.wake(PAUSE_MS_MIN);

@@ -17,7 +17,10 @@ import { readStartProblems } from '../../runtime/startup/start-problems.ts';
 import type { HostNetwork } from '../network/host-network.ts';
 
 const CHECK_MS = 60_000;
-/** How long `status` waits for a check before it uses the previous result, because it must respond with a stalled disk too. */
+/**
+ * How long `status` waits for a check before it uses the previous result. `status` must respond even if the disk
+ * stalls.
+ */
 const RECHECK_MS_MAX = 500;
 
 export class DockerStartWatch extends PeriodicCheck {
@@ -67,7 +70,10 @@ export class DockerStartWatch extends PeriodicCheck {
     );
   }
 
-  /** Whether a Docker seems to run that the agent is not connected to. Only then is dockerd's process searched for. */
+  /**
+   * Whether Docker seems to be running although the agent is not connected to it. Only then does a check search for
+   * dockerd's process.
+   */
   #isMissed(): boolean {
     return !this.#isConnected() && seemsStarted(this.#network.system.root);
   }

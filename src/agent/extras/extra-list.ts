@@ -42,7 +42,10 @@ export interface ExtraDefinition {
   /** The name in `status`. */
   readonly name: string;
   readonly start: (context: ExtraContext) => Hooks | undefined;
-  /** Whether an exception ends the agent, because policies or egress limits would silently stop following the containers. */
+  /**
+   * Whether an exception in this extra ends the agent. Set where policies or egress limits would otherwise silently
+   * stop following the containers.
+   */
   readonly isFatal?: true;
 }
 

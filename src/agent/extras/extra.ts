@@ -42,7 +42,7 @@ export type Notify = (call: (hooks: Hooks) => unknown) => void;
 export interface ExtraContext extends AgentParts {
   readonly resources: HostResources;
   readonly log: Log;
-  /** The extra adds to this whatever has to be closed with it, or reports problems. */
+  /** The extra registers here each component that must be closed with it or that reports problems. */
   readonly parts: Parts;
   /** Offers a value to operations and to other extras for as long as this extra runs, and returns the value. */
   readonly provide: <K extends keyof ProvidedExtras, T extends ProvidedExtras[K]>(field: K, value: T) => T;
@@ -51,9 +51,9 @@ export interface ExtraContext extends AgentParts {
 
 export interface ExtraOptions {
   readonly name: string;
-  /** Adds to `parts` whatever has to be closed or reports problems. */
+  /** Starts the extra, and adds to `parts` each component that must be closed or that reports problems. */
   readonly start: (parts: Parts) => Hooks | undefined;
-  /** Gets the failure of an extra without which the agent must not run. Null for an extra that is restarted. */
+  /** Called when an extra fails that the agent must not run without. Null for an extra that is restarted instead. */
   readonly onFatal: ((error: unknown) => void) | null;
   readonly onRestart: () => void;
   readonly log: Log;
@@ -104,7 +104,10 @@ export class Extra {
     return this.#parts.recheck();
   }
 
-  /** Reads a value for a report. An exception is reported, and leaves the extra running: `status` must stop no feature. */
+  /**
+   * Reads a value for a status report. An exception becomes a problem and leaves the extra running, because
+   * `status` must not stop a feature.
+   */
   read<T>(read: () => T): T | undefined {
     this.#readFailure = null;
     try {

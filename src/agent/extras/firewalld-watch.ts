@@ -1,4 +1,7 @@
-/** Follows firewalld's `StrictForwardPorts`. It starts no program on a host without firewalld, or without services and forwarded ports. */
+/**
+ * Watches firewalld's setting `StrictForwardPorts`. It runs `nft` only if the host has firewalld, and also has services
+ * or forwarded ports.
+ */
 import { isDeepStrictEqual } from 'node:util';
 import type { Problem } from '../../api/status.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';

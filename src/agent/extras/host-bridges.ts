@@ -1,4 +1,4 @@
-/** Compares the bridges and the container runtime of this host with its subnet when a report needs that. */
+/** Checks on demand whether this host's bridges and container runtime match its subnet. */
 
 import { existsSync } from 'node:fs';
 import { problem } from '../../api/problems/catalogue.ts';
@@ -95,8 +95,8 @@ export function hostBridges({ network: { watcher }, extras: { engine } }: LocalP
 }
 
 /**
- * Whether a Docker that should have this host's subnet is stopped. One that is merely installed does not count, because
- * the host may run pods or no containers at all.
+ * Whether Docker is stopped although it should serve this host's subnet. Being installed is not enough, because the
+ * host may run pods or no containers at all.
  */
 function isDockerStopped({ network, extras: { engine, dockerStart } }: LocalParts, dataDir: string): boolean {
   const { environment } = network.system;

@@ -4,8 +4,8 @@ import { type Ip, isLoopback } from '../../lib/net/ip.ts';
 import type { LocalParts } from './agent-parts.ts';
 
 /**
- * The TCP sockets of the container at `ip`, those on the `refused` ports first. Undefined unless a visible container
- * has the address.
+ * The listening TCP sockets of the container at `ip`, with the `refused` ports first. Undefined if no known container
+ * has the address, or if its sockets cannot be read.
  */
 export function listenersAt(agent: LocalParts, ip: Ip, refused: readonly number[]): Listeners | undefined {
   const { system } = agent.network;

@@ -92,11 +92,12 @@ export class ManagedNetworkKeeper implements AsyncDisposable {
     const nowMs = performance.now();
     if (type === 'network' && name === NETWORK_NAME) {
       if (action === 'create') this.#isPruned = false;
-      // The network may be removed before it was ever listed.
+      // Count the event as seeing the network, which may be removed before the agent has ever listed it.
       if (action === 'destroy' && existsSync(markerPath)) this.#seenOn = engine.client;
       this.#removedAtMs = action === 'destroy' ? nowMs : Number.NEGATIVE_INFINITY;
     } else if (action === 'prune') {
-      // "docker system prune" begins with the containers, so an earlier removal was not part of it.
+      // Every prune event resets the removal time: "docker system prune" prunes containers before networks, so a
+      // network that was removed before the container prune was not pruned.
       this.#isPruned ||= type === 'network' && nowMs - this.#removedAtMs < PRUNE_MS_MAX;
       this.#removedAtMs = Number.NEGATIVE_INFINITY;
       this.wake();

@@ -17,7 +17,10 @@ import { hostTopology } from './host-topology.ts';
 
 const LOOPBACK: Ip = toIp('127.0.0.1');
 
-/** The IPv4 addresses from the runtime or the cluster; none if the name would go to the upstream resolver. */
+/**
+ * The IPv4 addresses to which the runtime's or the cluster's DNS would resolve `name` for this container; none if the
+ * query would go to the upstream resolver.
+ */
 export function resolveAs(
   agent: LocalParts,
   { addresses: [from] }: LocalContainer,

@@ -62,7 +62,7 @@ const backendData = openObject({
 });
 type BackendData = Parsed<typeof backendData>;
 
-/** What a Node has in one address family. */
+/** A Node's subnet, address and VXLAN device in one address family. */
 interface NodeSide {
   readonly subnet: Cidr;
   readonly address: Ip;
@@ -162,8 +162,8 @@ export function readAddress(annotations: Annotations, key: Annotation, family: F
 }
 
 /**
- * The addresses from which a Node sends. One inside the pod network is left out, but does not make the Node unusable,
- * because NAT may hide it.
+ * The addresses from which a Node sends. An address inside the pod network is left out. It does not make the Node
+ * unusable, because NAT may hide that address.
  */
 function readSourceIps(annotations: Annotations, config: NetworkConfig): readonly Ip[] {
   const texts = annotations['source-ips']?.split(',') ?? [];

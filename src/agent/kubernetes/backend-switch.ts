@@ -1,4 +1,7 @@
-/** Compares net-conf.json with the backends that the Nodes announce: would the encryption end, or no Node get a route? Pure. */
+/**
+ * Compares net-conf.json with the backends that the Nodes announce, to detect a switch that would end encryption or
+ * leave this node without a route to any other. Pure.
+ */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { backendCaveat, backendSetting, mayEncrypt } from '../../config/flannel-backends.ts';
@@ -36,7 +39,7 @@ export function encryptionLoss(facts: SwitchFacts): UserError | null {
   if (config.Encryption === 'wireguard' || config.AllowUnencrypted) return null;
   const backend = formerBackends(facts).find(mayEncrypt);
   const removal = config.Encryption === 'sites' ? ', remove "Encryption"' : '';
-  // The caveat for the backend `extension` suggests vxlan, which would lead to this error again.
+  // Omit the caveat for the backend `extension`: it suggests vxlan, which would lead to this error again.
   const caveat = backend === 'ipsec' ? backendCaveat(backend) : '';
   if (backend !== undefined)
     return encryptionWouldEnd(
@@ -99,7 +102,7 @@ export function backendMismatch(
   const byBackend = groupBy(others, backendOf);
   if (byBackend.has(own)) return null;
   const byFrequency = [...byBackend].sort(([, a], [, b]) => b.length - a.length).map(([type]) => type);
-  // The advice must not lead away from encryption that some Nodes have.
+  // Prefer to advise a backend that may encrypt, so that following the advice does not end any Node's encryption.
   const other = byFrequency.find(mayEncrypt) ?? byFrequency[0];
   if (other === undefined) return null;
   const names = others.map((node) => node.name).sort();

@@ -1,4 +1,7 @@
-/** Compares a list from the API server's cache with what this node already has, because the list may be the older of the two. */
+/**
+ * Checks a list of Nodes from the API server's cache against this node's routes and cached leases, because the list
+ * may be older than they are.
+ */
 import { isDeepStrictEqual } from 'node:util';
 import { subnetsOf } from '../../cluster/state/leases/lease.ts';
 import type { NodeLease } from '../../cluster/state/leases/node-record.ts';

@@ -27,8 +27,8 @@ export function formerGateways(
 }
 
 /**
- * A pod's addresses in each family in which it has no address of the podCIDR. A pod that has one may have any others
- * beside it.
+ * The addresses of a pod that are left from a former podCIDR. If none of its addresses is in a current podCIDR,
+ * all are stranded. Otherwise only those are stranded whose family has a podCIDR in which the pod has no address.
  */
 export function strandedAddresses(ofPod: readonly Ip[], leases: readonly Cidr[]): readonly Ip[] {
   const served = ofPod.filter((ip) => isInAny(leases, ip)).map(ipFamily);

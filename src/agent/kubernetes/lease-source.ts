@@ -33,13 +33,13 @@ import { flannelFound, hasFlanneldReturned } from './takeover.ts';
 const CACHE_DELAY_MS = 2_000;
 const CACHE_RETRY_MS = 30_000;
 /**
- * How often a node behind NAT checks its addresses. A floating address that arrives changes neither the Node nor the
- * selected interface.
+ * How often a node behind NAT checks its addresses. It has to poll, because a floating IP that moves to this node
+ * changes neither the Node nor the selected interface.
  */
 const ADDRESS_CHECK_MS = 30_000;
 /** The CPU limit for updates, so that the changes of many Nodes are handled together. */
 const CPU_LIMIT = { share: 0.1, burstMs: 500 };
-/** The most problems about skipped Nodes. The status counts all of those Nodes. */
+/** The maximum number of `node-skipped` problems, one per reason. The status still counts all skipped Nodes. */
 const SKIP_REASONS_MAX = 50;
 
 type OwnLease = Pick<NodeLeases, 'own' | 'publicIps'>;
@@ -53,7 +53,7 @@ export class LeaseSource {
   readonly #worker: Worker;
   readonly #problemLog: ProblemLog;
   readonly #cacheDueAtMs = performance.now() + CACHE_DELAY_MS;
-  /** The leases that the network has; null before the first. */
+  /** The leases last applied to the host's network; null if there are none yet. */
   #applied: NodeLeases | null = null;
   #byId: ReadonlyMap<NodeId, NodeLease> = new Map();
   #skipped: readonly SkippedNode[] = [];
@@ -127,7 +127,10 @@ export class LeaseSource {
     return this.#byId.get(id);
   }
 
-  /** Whether a peer's Node is Ready and has this node's tunnel. Until the Nodes are listed, every cached peer may be. */
+  /**
+   * Whether a peer's Node is Ready and announces the same tunnel settings as this node. True for every peer until
+   * the Nodes have been listed.
+   */
   isExpectedUp(id: NodeId): boolean {
     const { nodes } = this.#watch;
     if (nodes === null) return true;

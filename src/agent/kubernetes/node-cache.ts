@@ -41,7 +41,7 @@ export class NodeCache {
     }
   }
 
-  /** Removes the outdated leases. That makes room for the rest of the record, which `down` needs. */
+  /** Rewrites node.json without the outdated leases. That makes room for the rest of the record, which `down` needs. */
   async #dropLeases(): Promise<void> {
     await this.#file.write(null);
     await this.#file.write({ ...this.#record, leases: null });

@@ -1,4 +1,7 @@
-/** Decides whether the agent or another installer has the CNI configuration of a node, and finds what that configuration lacks. */
+/**
+ * Decides whether the agent or another installer manages a node's CNI configuration, and finds what that
+ * configuration lacks.
+ */
 import { existsSync, lstatSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { problem } from '../../api/problems/catalogue.ts';
@@ -16,8 +19,8 @@ import { foreignPlugin, isMultus, nextCniFile } from '../../runtime/cni/problems
 const FLANNEL_FILE = '10-flannel.conflist';
 
 /**
- * The settings of the agent's CNI file, whose name sorts before a leftover of flannel. `cbr0` is the name of flannel's
- * network.
+ * The settings of the agent's CNI file, whose name sorts before any file that flannel has left behind. `cbr0` is
+ * the name of flannel's network.
  */
 export function nodeCniSettings(cniDir: string, runDir: string): CniSettings {
   return { path: join(cniDir, '09-tsflannel.conflist'), runDir: nodeDirectory(runDir), defaultName: 'cbr0' };
@@ -57,7 +60,10 @@ export class NodeCni {
     return existsSync(join(this.#root, this.#settings.cniDir));
   }
 
-  /** Throws TsflannelError (exit 7) if a first installation finds another network, whose packets its filters might drop. */
+  /**
+   * Throws TsflannelError (exit 7) if a first installation finds another CNI network, whose packets tsflannel's
+   * filters might drop.
+   */
   requireNoOtherNetwork(): void {
     if (this.#options.adoptsFlannel || this.hasOwnFile) return;
     const inUse = this.#files().find((file) => !isMultus(file));
@@ -71,7 +77,10 @@ export class NodeCni {
     );
   }
 
-  /** The settings of the CNI configuration to keep; null while the agent leaves it to another installer. */
+  /**
+   * The settings of the CNI file that the agent maintains; null while it leaves the configuration to another
+   * installer.
+   */
   async chooseSettings(): Promise<CniSettings | null> {
     if (!this.hasFolder) return null;
     const { adoptsFlannel, isMasqueradeOff } = this.#options;
@@ -89,7 +98,7 @@ export class NodeCni {
     };
   }
 
-  /** The problems of the configuration that the agent keeps, which needs these plugins. */
+  /** The problems of the CNI file that the agent maintains. `plugins` are the CNI plugins that the file needs. */
   keptFileProblems(plugins: readonly string[], networks: readonly Cidr[]): readonly Problem[] {
     const flannelFiles = readFlannelFiles(this.#root, this.#settings);
     const replaced = flannelFiles.find(({ type }) => type === 'flannel');
@@ -147,8 +156,8 @@ export class NodeCni {
 }
 
 /**
- * Throws TsflannelError (exit 7) if the node's pods belong to a Raft cluster. That cluster's agent may be stopped, so only its
- * file shows it.
+ * Throws TsflannelError (exit 7) if the node's pods belong to a Raft cluster. It looks for that cluster's CNI file,
+ * because its agent may be stopped.
  */
 export function requireNoRaftCni(root: string, cniDir: string): void {
   const path = join(cniDir, CNI_FILE);

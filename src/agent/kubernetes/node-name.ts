@@ -10,15 +10,15 @@ import { API_LIMITS, type ApiClient, ApiError } from './api/client.ts';
 import { retryPauseMs } from './api/retry.ts';
 import { NODE_NAME } from './node-object.ts';
 
-/** How long the API server may take if the name of the last start is known. */
+/** The timeout of the request to the API server if the node's name is known from the agent's last start. */
 const CONFIRMATION_MS = 2_000;
 const FIX = 'Set NODE_NAME to the name in "kubectl get nodes"; in a pod, from the field spec.nodeName.';
 
 const scheduledPod = openObject({ spec: openObject({ nodeName: text(NODE_NAME) }) });
 
 /**
- * The name of this node. If the API server must tell it, waits for that, unless an earlier agent has left `lastName`.
- * Throws TsflannelError (exit 2).
+ * The name of this node. Without NODE_NAME, it is read from the API server. A failed request is retried, unless an
+ * earlier agent has stored `lastName`, which is then returned. Throws TsflannelError (exit 2).
  */
 export async function findNodeName(
   environment: System['environment'],

@@ -1,4 +1,7 @@
-/** Reduces a Node object to the few fields that the network depends on, so that a heartbeat is no change. Pure. */
+/**
+ * Reduces a Node object to the few fields that the network depends on, so that a heartbeat does not count as a
+ * change. Pure.
+ */
 import { openObject, text } from '../../lib/text/strict-json.ts';
 
 /** The annotations without their prefix. All but the last three are flannel's. */

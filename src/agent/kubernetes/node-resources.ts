@@ -92,7 +92,8 @@ export async function openNodeResources(
     last: { iface: null, addresses: [] },
   };
   const hasFlannelChains = record?.hasFlannelChains === true;
-  // Where --ip-masq was only dropped after the takeover, older pods may depend on the masquerade of flannel's nftables tables.
+  // If --ip-masq was not dropped until after the takeover, keep flannel's nftables tables, because older pods may
+  // depend on their masquerading.
   const isMasqueradeUnset = !options.ipMasq && !isMasqueradeOff;
   const keepsFlannelLeftovers = settings.keepsFlannelRules && hasFlannelChains && isMasqueradeUnset;
   const restricted = await withoutReadOnlySysctls(system);
@@ -102,7 +103,8 @@ export async function openNodeResources(
     cleanup,
   );
   if (leases !== null) network.watcher.setPublicIps(leases.publicIps);
-  // A first start fails if nft or iptables does not work. A ready pod would let the rollout go on to all nodes.
+  // Fail the first start if nft or iptables does not work. Otherwise the pod would become ready, and the rollout
+  // would go on to all nodes.
   if (leases === null) await network.firewall.check();
   const serverIps = await resolveServer(client.server);
   // Check only at the first installation: on a node that an agent already serves, refusing to start would fix nothing.

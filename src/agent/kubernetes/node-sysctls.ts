@@ -33,8 +33,8 @@ export function hasReadOnlySysctls({ root }: System): Promise<boolean> {
 }
 
 /**
- * The sysctls that the node's administrator must set. `hasFallback` says that a peer can have two paths. rp_filter and
- * accept_ra are left to the host checks.
+ * Problems that name the sysctls that the node's administrator must set. `hasFallback` says that a peer can have
+ * both a direct path and a tunnel. rp_filter and accept_ra are left to the host checks.
  */
 export async function sysctlProblems(
   sysctls: Sysctls,
@@ -44,7 +44,8 @@ export async function sysctlProblems(
   const problems: Problem[] = [];
   for (const family of config.families) {
     const key = FORWARDING[familyOf(family)];
-    // The CNI plugin turns forwarding on when it creates the bridge, so a node without pods lacks nothing.
+    // Report disabled forwarding only once the bridge exists, because the CNI plugin enables forwarding when it
+    // creates the bridge for the first pod.
     if (family.bridge !== undefined && (await sysctls.read(key)) === '0')
       problems.push(problem('pods-not-forwarded', { setting: settingText(key, '1') }));
   }

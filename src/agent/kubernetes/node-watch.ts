@@ -27,7 +27,10 @@ const PAGES_MAX = 1_000;
  * response's size in memory.
  */
 const CACHED_LIST_BYTES_MAX = 16 << 20;
-/** The timeout of a watch, which is multiplied by 1 to 2 at random. Ending watches spreads them over all API servers. */
+/**
+ * The timeout of a watch, which is multiplied by a random factor from 1 to 2. Reconnecting spreads the watches over
+ * all API servers.
+ */
 const WATCH_SECONDS = 300;
 /** How long a watch must last to reset the backoff. */
 const STABLE_MS = 1_000;
@@ -184,7 +187,8 @@ export class NodeWatch {
     try {
       for await (const event of events) this.#apply(event);
     } catch (error) {
-      // A resumed watch would get the same unusable event, or wait for the same version that the server has lost.
+      // Force a new list: a resumed watch would get the same unusable event, or wait for the same version that the
+      // server has lost.
       if (error instanceof ApiError && error.status === null) this.#version = null;
       throw error;
     } finally {

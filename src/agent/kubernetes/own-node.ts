@@ -70,8 +70,8 @@ export function describeOwnNode(facts: OwnFacts): OwnDescription {
 }
 
 /**
- * The address to announce in a family. A missing address stays announced, because a link loses its IPv6 addresses while
- * it is down.
+ * The address to announce in a family. If the interface has no address, the previous address stays announced,
+ * because a link loses its IPv6 addresses while it is down.
  */
 function announcedAddress({ node, selection, lastLease }: OwnFacts, family: Family): Ip {
   const overwrite = readAddress(node.annotations, `${ADDRESS_KEYS[family]}-overwrite`, family);

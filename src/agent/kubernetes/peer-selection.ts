@@ -26,7 +26,9 @@ export interface PeerSelection {
 
 export class PeerSelector {
   readonly #config: NetworkConfig;
-  /** The result of parsing each Node. Its lease thus stays the same object, which makes snapshots cheap to compare. */
+  /**
+   * Caches the parsed form of each Node, so that its lease stays the same object and snapshots are cheap to compare.
+   */
   readonly #parsed = new WeakMap<KubeNode, NodeLease | SkippedNode>();
 
   constructor(config: NetworkConfig) {
@@ -58,7 +60,7 @@ export class PeerSelector {
   }
 }
 
-/** The ranges of the interface that has this node's announced address. Their hosts reach it without passing any NAT. */
+/** The ranges of the interface that has this node's announced address. Hosts in them reach this node without NAT. */
 export function announcedLinks({ lease }: NodeLease, addresses: readonly LinkAddress[]): readonly Cidr[] {
   return addressesOf(lease).flatMap((announced) => {
     const holder = addresses.find(({ ip }) => ip === announced)?.iface;
@@ -132,7 +134,10 @@ class Claims {
   }
 }
 
-/** What the kernel tells peers apart by, in words for users. Cloned machines may have the same MAC or key. */
+/**
+ * The addresses, MACs and key that identify a peer to the kernel, worded for users. Cloned machines may have the same
+ * MAC or key.
+ */
 function identifiersOf(lease: Lease): readonly string[] {
   const { backendData, backendV6Data, wireguard } = lease.attributes;
   const identifiers = addressesOf(lease).map((address) => `address ${address}`);

@@ -48,8 +48,8 @@ export async function findFlannelDevices(
 }
 
 /**
- * Whether flanneld has run since the leases were cached. An agent replaces flannel's routes to its peers, so any such
- * route is newer.
+ * Whether flanneld has run since the leases were cached. The agent replaces flannel's routes to its peers, so a
+ * flannel route to a cached peer must have been added since.
  */
 export async function hasFlanneldReturned(
   kernel: NetworkResources['kernel'],

@@ -39,8 +39,8 @@ async function teardownNode(
 ): Promise<TeardownResult> {
   const dataDir = nodeDirectory(options.runDir);
   const files = dataFiles(dataDir);
-  // If the copy of subnet.env is missing, no agent has written that file. Delete the stored options, or `teardown`
-  // would remove flannel's subnet.env.
+  // Without a saved copy of subnet.env, no agent has written that file, so it is still flannel's. Delete the stored
+  // options, or `teardown` would remove the file.
   if (!existsSync(files.subnetFileCopy)) await rm(files.options, { force: true });
   const { removed, stays } = await teardown({ ...options, dataDir, purge: false }, system, nodeId);
   const hadChains = hasFlannelChains && (await removeFlannelRules(system.exec));

@@ -1,4 +1,7 @@
-/** Finds a `Network` that would cut the node off, because the agent makes the addresses that no Node has unreachable. */
+/**
+ * Detects a pod network (`Network`) so wide that it covers addresses that the node needs. That would cut the node off,
+ * because the agent makes pod network addresses unreachable unless a Node owns them.
+ */
 import { promises as dns } from 'node:dns';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
@@ -24,7 +27,10 @@ interface CutOff {
   readonly address: Ip;
 }
 
-/** The addresses of the API server; none if its name does not resolve in time. The requests to the server then report that. */
+/**
+ * The addresses of the API server; none if its name does not resolve in time. That failure is left for the API requests
+ * to report.
+ */
 export async function resolveServer(url: string): Promise<readonly Ip[]> {
   const host = new URL(url).hostname.replace(/[[\]]/g, '');
   const lookup = dns.lookup(host, { all: true }).catch(() => []);
@@ -52,7 +58,7 @@ export async function requireNarrowNetwork(facts: Facts): Promise<void> {
 
 /**
  * Reports a pod network that covers the API server or the Services. The Service `kubernetes` stands for the whole
- * Service range, which flannel's role cannot read.
+ * Service range, which flannel's RBAC role cannot read.
  */
 export async function wideNetworkProblems(facts: Facts): Promise<readonly Problem[]> {
   const found = (await findCutOff(facts, facts.serverIps)) ?? (await findCutOff(facts, serviceIps(facts)));

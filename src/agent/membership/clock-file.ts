@@ -30,8 +30,8 @@ function clockFile(dataDir: string): StateFile<Parsed<typeof schema>> {
 }
 
 /**
- * The present cluster time as far as this host's disk tells. Without a usable clock.json, as after an upgrade, it
- * follows from `fallback` or else from the newest backup. Never rejects.
+ * Estimates the current cluster time from the checkpoint in clock.json. If that file is unusable, as after an
+ * upgrade, the checkpoint is `fallback`, or else comes from the newest backup. Never rejects.
  */
 export async function loadClock(
   dataDir: string,

@@ -43,7 +43,7 @@ const REDIAL_MS = 250;
 /** The most learners that an only voter queries in a round, and the most addresses in `#contacted`. */
 const ASKED_MAX = 8;
 
-/** True if this host no longer has the address that its lease announces or, behind NAT, the local one that belongs to it. */
+/** True if this host no longer has the address that its lease announces or, behind NAT, the lease's local address. */
 export function hasMoved(
   lease: Lease | null,
   { addresses, selection }: Pick<InterfaceWatcher, 'addresses' | 'selection'>,
@@ -70,7 +70,7 @@ export interface CopyCheckOptions {
   /** This host's replica; null while the database is damaged. */
   readonly replica: () => Replica | null;
   readonly leases: () => Pick<LeaseSnapshot<unknown>, 'index' | 'own' | 'peers'> | null;
-  /** Called after each round that has found no original. */
+  /** Called after each round that has not found this host to be a copy. */
   readonly onChange: () => void;
 }
 
@@ -93,7 +93,7 @@ export class CopyCheck implements AsyncDisposable {
   #outdated = new AbortController();
   /** True until a host behind NAT has passed its first check. */
   #isStartingBehindNat: boolean;
-  /** Counts the rounds, so that each queries other learners. */
+  /** Counts the rounds, so that successive rounds query different learners. */
   #turn = 0;
 
   constructor(options: CopyCheckOptions) {
@@ -172,8 +172,8 @@ export class CopyCheck implements AsyncDisposable {
     const { dataDir } = resources.start;
     const self = member.identity.nodeId;
     const [voters, peers] = [this.#otherVoters(), this.#peers()];
-    // A member that has contacted this host is queried in this round. If it does not respond, this host need
-    // not wait for it.
+    // A member that has contacted this host is queried in this round, and the check then passes even if that member
+    // does not respond.
     const isInReach = this.#contacted.size > 0;
     const isVoter = (id: NodeId): boolean => voters.some(({ nodeId }) => nodeId === id);
     const isKnown = (id: NodeId): boolean => isVoter(id) || peers.some(({ nodeId }) => nodeId === id);

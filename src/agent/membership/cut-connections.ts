@@ -1,6 +1,6 @@
 /**
- * Warns of the open connections that `init` or `join` is about to cut, such as the user's own SSH session. It is no error,
- * because the peer may be one that nobody needs.
+ * Warns of the open connections that `init` or `join` is about to cut, such as the user's own SSH session. This is
+ * only a warning, because the connection may not be needed.
  */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';

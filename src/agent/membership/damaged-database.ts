@@ -61,7 +61,7 @@ export class DamagedDatabase {
   /** The error after which the cluster is not asked again. */
   #finalError: UserError | null = null;
   #otherCopies: OtherCopies = { hasPeers: true, backup: null };
-  /** What the user has to do, as far as the hosts that respond show it. */
+  /** The recovery step that the user has to take, based on the status of the hosts that respond. */
   #step: Step | null = null;
   /** The changes that would be lost if the user followed `#step`. */
   #losses: Losses | null = null;
@@ -180,7 +180,7 @@ export class DamagedDatabase {
       deadline(ATTEMPT_MS, signal),
     );
     const { replicaId, nodeCert, caCert, known } = answer;
-    // The new replica is a learner, which cannot restore other hosts' drains and roles.
+    // Clear `formerMembers`: the new replica is a learner, which cannot restore other hosts' drain states and roles.
     await this.#store({ ...this.#membership, replicaId, nodeCert, caCert, known, formerMembers: [] });
     try {
       return await this.#startEmptyReplica();
@@ -234,7 +234,9 @@ export class DamagedDatabase {
   }
 }
 
-/** The other members, as the newest backup lists them. An only voter has no other record of them. */
+/**
+ * The other members, as the newest backup lists them. If this host is the only voter, it has no other record of them.
+ */
 async function learnersInBackup(
   dataDir: string,
   { identity, membership }: StoredMember,

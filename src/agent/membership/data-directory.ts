@@ -114,7 +114,7 @@ export async function lockDirectory(dataDir: string): Promise<AsyncDisposable> {
  * that tsflannel would overwrite.
  */
 export async function requireOwnDirectory(dataDir: string): Promise<void> {
-  const names = await readdir(dataDir).catch((): string[] => []); // the lock creates the directory, or reports it
+  const names = await readdir(dataDir).catch((): string[] => []); // `lockDirectory` creates it, or reports the error
   // A failed `init` or `join` removes the identity, but leaves the lock file and maybe these files. So they count as
   // foreign only without a lock file.
   const plain = names.includes(LOCK_FILE) ? [] : [SUBNET_FILE_COPY, INTERFACE_FILE, LEASE_CACHE_FILE];

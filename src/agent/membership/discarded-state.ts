@@ -114,7 +114,7 @@ function stemOf({ membership }: StoredMember): string {
   return `discarded-epoch-${membership.epoch}-replica-${membership.replicaId}`;
 }
 
-/** Keeps the files of the latest KEPT replicas, of which `current` is one. */
+/** Deletes the discarded backups of all but the latest KEPT replicas. `current` is always among those kept. */
 async function removeOldest(backups: string, current: string): Promise<void> {
   const names = (await readdir(backups)).filter((name) => DISCARDED_FILE.test(name));
   const newestFirst = names.sort((a, b) => b.localeCompare(a, 'en', { numeric: true }));

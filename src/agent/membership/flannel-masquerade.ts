@@ -1,6 +1,7 @@
 /**
- * Carries flanneld's `--ip-masq` over to the agent that replaces it. flannel's script turns Docker's masquerade off where
- * flanneld has that option, so containers would lose their outbound traffic with flanneld's rules.
+ * Carries flanneld's `--ip-masq` over to the agent that replaces it. If flanneld has that option, flannel's
+ * mk-docker-opts.sh turns off Docker's own masquerading, so containers would lose outbound access once flanneld's
+ * rules are removed.
  */
 import { hostname } from 'node:os';
 import { type RawAgentOptions, resolveAgentOptions } from '../../config/agent-options.ts';
@@ -39,9 +40,9 @@ export async function withFlannelMasquerade(
 }
 
 /**
- * Whether flanneld ran with `--ip-masq`, according to subnet.env. A unit with `RuntimeDirectory=flannel`
- * deletes that file when it stops, and then flanneld's rules decide. Null if there are no rules either,
- * because versions before 0.27 may have removed them on exit.
+ * Whether flanneld ran with `--ip-masq`, according to subnet.env or else to flanneld's firewall rules. (A unit with
+ * `RuntimeDirectory=flannel` deletes that file when it stops.) Null if neither exists: missing rules prove nothing,
+ * because flannel before 0.27 may have removed them on exit.
  */
 export async function didFlanneldMasquerade({ exec }: System, subnetFile: string): Promise<boolean | null> {
   const text = await readSubnetFile(subnetFile);

@@ -23,7 +23,7 @@ import type { System } from '../../linux/system.ts';
 /** The `reqid` of the IPsec policies of flannel's backend `ipsec`. */
 const FLANNEL_IPSEC_REQUEST_ID = 11;
 
-/** Where flanneld keeps its WireGuard key. The file outlasts flanneld and its device, and ends with a reboot. */
+/** Where flanneld keeps its WireGuard key. The file outlasts flanneld and its device, but not a reboot. */
 export function flannelKeyPath({ environment, root }: Pick<System, 'environment' | 'root'>): string {
   return environment['WIREGUARD_KEY_FILE'] || join(root, '/run/flannel/wgkey');
 }
@@ -70,9 +70,9 @@ export async function requireNoFlanneld(files: HostFiles): Promise<void> {
 }
 
 /**
- * Throws TsflannelError (exit 7) if flannel has encrypted on this host, and the network does not. The evidence is
- * flannel's key file or its IPsec policies. Skipped if this host has a lease already, or the cluster has leases
- * imported from flannel.
+ * Throws TsflannelError (exit 7) if flannel encrypted traffic on this host, and `config` has no encryption. The
+ * evidence is flannel's key file or its IPsec policies. Skipped if this host has a lease already, or the cluster has
+ * leases imported from flannel.
  */
 export async function requireKeptEncryption(
   system: System,
@@ -101,7 +101,7 @@ async function hasFlannelIpsec(system: System, { Network: network }: NetworkConf
   const policies = await system.readIpsecPolicies().catch((error: unknown) => {
     throw encryptionUnknown(error);
   });
-  // A VPN may have the same `reqid`, but only one of its ends is in the network.
+  // Check both ends of a policy: a VPN may have the same `reqid`, but only one of its ends is in the network.
   return policies.some(
     ({ src, dst, requestId }) =>
       requestId === FLANNEL_IPSEC_REQUEST_ID && cidrCovers(network, src) && cidrCovers(network, dst),

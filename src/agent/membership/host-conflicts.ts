@@ -151,7 +151,10 @@ export async function rangesInUse(
   return used.flat();
 }
 
-/** Replaces the advice of a conflict if a part of the network is free on this host. */
+/**
+ * If a part of the container network is free on this host, replaces the advice in `conflict` with the advice to
+ * narrow the network to that part.
+ */
 async function adviseNarrowing(
   conflict: UserError,
   kernel: HostKernel,
@@ -179,8 +182,8 @@ function subnetFileInUse(path: string, fileOption: string): UserError {
 }
 
 /**
- * The refusal if a device of another program, such as flanneld, has the name of our VXLAN device; else null.
- * `fileOption` is the option that this host needs as well, because its subnet.env is taken.
+ * The error if a device of another program, such as flanneld, has the name of tsflannel's VXLAN device; else null.
+ * `fileOption` is the `--subnet-file` option to suggest as well if another program owns subnet.env.
  */
 function deviceConflict(
   backend: BackendConfig,

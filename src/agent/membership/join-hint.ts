@@ -1,4 +1,4 @@
-/** What the addresses given to `join` tell about why nothing responds there. Pure. */
+/** Guesses from the addresses given to `join` why no host responds at them. Pure. */
 import type { Endpoint } from '../../../raft/index.ts';
 import { privateAddress } from '../../api/problems/nat-fault.ts';
 import type { Interfaces } from '../../lib/net/bridges.ts';
@@ -6,7 +6,7 @@ import { cidrContains, cidrOf } from '../../lib/net/cidr.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import { isPrivate } from '../../lib/net/private-ranges.ts';
 
-/** The likely mistake if no contact responds; null if their addresses show none. */
+/** A hint for when no contact responds and all have private addresses outside this host's networks; otherwise null. */
 export function addressHint(contacts: readonly Endpoint[], { addresses }: Interfaces): string | null {
   const isNeighbour = (ip: Ip): boolean =>
     addresses.some((own) => cidrContains(cidrOf(own.ip, own.prefixLength), ip));

@@ -40,7 +40,10 @@ export async function explainByMtu(
   return new TsflannelError({ ...refusal, ...explained }, { cause: error });
 }
 
-/** The longest packet that gets a reply; null if longer ones are not silently lost, or pings get no reply at all. */
+/**
+ * The length of the longest ping that gets a reply. Null unless pings of `linkMtu` bytes are silently lost while
+ * pings of MTU_MIN bytes are not.
+ */
 async function measurePathMtu(
   system: Pick<System, 'pingOnce'>,
   source: Ip,

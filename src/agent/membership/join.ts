@@ -208,8 +208,8 @@ async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember
 }
 
 /**
- * The options, with the role `learner` if this host was barred from voting and no role is given. The new epoch may come
- * from a snapshot that is older than this host's role.
+ * The options, with the role `learner` if this host was barred from voting and no role is given. The new epoch may not
+ * know of the bar, because it may come from an earlier snapshot.
  */
 async function withFormerRole(options: JoinOptions): Promise<JoinOptions> {
   if (options.role !== null || !(await wasFixedLearner(options.dataDir))) return options;

@@ -27,7 +27,7 @@ import { isPrivate } from '../../lib/net/private-ranges.ts';
 import type { HostResources } from './host-resources.ts';
 
 const ASK_MS = 5_000;
-/** The bounds of the pause after a second query has failed, as it does while a router reconnects. */
+/** The bounds of the backoff after a query on a new connection has failed, as it does while a router reconnects. */
 const RETRY_MS_MIN = 10_000;
 const RETRY_MS_MAX = 300_000;
 
@@ -41,9 +41,9 @@ interface Query {
   seen?: Omit<ObservedAddress, 'observer'> | null;
   /** True if this host has opened a connection for the query since the path to the member last worked. */
   isCurrent: boolean;
-  /** The address that the member reported on the session itself, as opposed to a second query. */
+  /** The address that the member reported on the session itself, as opposed to a new connection. */
   ofSession?: Ip | undefined;
-  /** How often a second query has failed since the path last worked, and when the next may start. */
+  /** How often a query on a new connection has failed since the path last worked, and when the next may start. */
   failures: number;
   retryAtMs: number;
 }

@@ -1,7 +1,8 @@
 /**
- * The subnets that this host had before, best first: from the lease cache, from subnet.env (flannel's or ours), and from
- * the addresses of the runtimes' bridges. If none of these has a subnet, those that `leave` has noted count. With them the
- * cluster can give the host the same subnet again. Read once, before the agent writes anything.
+ * The subnets that this host had before, which let the cluster assign it the same subnet again. The sources, best
+ * first, are the lease cache, subnet.env (flannel's or tsflannel's), and the addresses of the runtimes' bridges. If
+ * none has a subnet in the cluster's network, the subnets that `leave` recorded are used. Read once, before the agent
+ * writes anything.
  */
 
 import { type Lease, subnetsOf } from '../../cluster/state/leases/lease.ts';

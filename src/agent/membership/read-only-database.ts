@@ -11,7 +11,7 @@ export async function readOnlyDatabase(
   { dataDir, runDir }: Directories,
   { clusterId, epoch, replicaId }: Membership,
 ): Promise<RaftStorage> {
-  // LevelDB writes when it opens, so it gets a copy.
+  // Open a copy, because LevelDB writes to a database when it opens it.
   const copy = join(runDir, 'database-copy');
   const remove = (): Promise<void> => rm(copy, { recursive: true, force: true });
   await remove();

@@ -39,8 +39,8 @@ export async function watchProspects(
 }
 
 /**
- * The Raft status that this host would report if its agent ran; undefined if its database is unreadable. Only for a
- * host that nobody has found to be rolled back.
+ * The Raft status that this host would report if its agent ran; undefined if its database is unreadable. Must not be
+ * called for a host that is known to be rolled back.
  */
 export async function readOwnReport(
   dataDir: string,

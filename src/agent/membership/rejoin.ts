@@ -33,7 +33,7 @@ import { requireMember, type StoredMember } from './membership-state.ts';
 import { readOwnReport, watchProspects } from './rejoin-prospects.ts';
 import { createDatabase } from './replica-start.ts';
 
-/** How many learners a former only voter asks for the leader. */
+/** The most learners to contact in search of the leader, if this host was the only voter. */
 const LEARNERS_MAX = 8;
 /** How long the leader may still have a session with this machine as it was before the rollback. */
 const OLD_SESSION_MS = 20_000;
@@ -91,7 +91,7 @@ async function askUnlessHopeless(
   const own = fault === null ? await readOwnReport(dataDir, host) : undefined;
   const ended = new AbortController();
   const onHopeless = (): void => {
-    // The hosts that the user names may have a leader that this host's files know nothing of.
+    // Keep trying if the user named hosts: they may have a leader that this host's files do not mention.
     if (given.length === 0) ended.abort();
   };
   const prospects = watchProspects(host, { own, waitsForVoters, onHopeless }, ended.signal).catch(
@@ -150,7 +150,10 @@ async function askLeader(
   }
 }
 
-/** The other voters. For an only voter, the learners: they may have been promoted in the time that its disk has lost. */
+/**
+ * The members to contact: the other voters. If this host was the only voter, returns learners, because they may have
+ * been promoted since its database was current.
+ */
 async function membersToAsk(dataDir: string, member: StoredMember): Promise<readonly KnownMember[]> {
   const self = member.identity.nodeId;
   const voters = member.membership.known.filter(({ nodeId }) => nodeId !== self);

@@ -64,7 +64,8 @@ export async function resumeMember(
       replica: await startReplica(resources, { ...member, caKey, storage, isHeld, predecessor }),
     };
   } catch (error) {
-    // Without a lease on the disk, an agent without a replica would have nothing to do.
+    // Survive a disk fault only if a lease is cached on disk: with neither a lease nor a replica, the agent would have
+    // nothing to do.
     const fault = resources.lastLease && !(error instanceof StorageDamagedError) ? diskFault(error) : null;
     if (fault !== null) return { ...member, replica: fault };
     if (!(error instanceof StorageDamagedError)) throw error;
@@ -106,7 +107,8 @@ export async function openDatabase(
   { clusterId, epoch, replicaId }: Membership,
 ): Promise<LevelStorage> {
   const path = databasePath(dataDir, epoch);
-  // Earlier versions left the mode to the umask. If the database is missing or unusable, `open` says so.
+  // Tighten the mode, which earlier versions left to the umask. Ignore errors: `open` reports a missing or unusable
+  // database.
   await chmod(path, DATABASE_MODE).catch(() => undefined);
   return await LevelStorage.open(path, { cluster: clusterId, replica: replicaId });
 }
@@ -129,7 +131,7 @@ interface ReplicaStart extends StoredMember, Pick<ReplicaOptions, 'halted' | 'pr
   readonly founding?: readonly Ip[];
   /** The address that this host announces to others. `init` passes this host's own address from `--peers`. */
   readonly address?: Ip;
-  /** True if the replica must not connect before the agent has checked that this host is no copy. */
+  /** True if the replica must not connect until the agent has checked that this host is not a clone of a member. */
   readonly isHeld?: boolean;
   readonly contacts?: readonly Endpoint[];
 }

@@ -14,7 +14,7 @@ export interface RollbackEvidence {
   /** The member that knows a later state of this host, and is trusted to report that. */
   readonly replica: ReplicaId;
   readonly address: string;
-  /** True if the cluster has replaced this replica, and so does not depend on it. */
+  /** True if the cluster has replaced this host's replica, and so does not depend on it. */
   readonly isReplaced?: true;
 }
 

@@ -36,7 +36,9 @@ export interface Describing {
   readonly keys: WireguardKeys;
   /** The MACs of the devices taken over from flannel, which are announced with the first lease. */
   readonly taken: TakenDevices;
-  /** Where other members see a host with this local address; null until one has responded. */
+  /**
+   * The addresses at which other members see this host when it sends from `local`; null until a member has responded.
+   */
   readonly observedAddresses: (local: Ip) => readonly ObservedAddress[] | null;
   readonly mayRaiseLevel: boolean;
 }
@@ -64,8 +66,9 @@ export function describeSelf(self: Describing): SelfDescription | null {
 }
 
 /**
- * The address and port at which other members reach this host. Null while it is unknown whether a new private
- * address is behind NAT: announced as public, it could be that of a host in another private network.
+ * The address and port at which other members reach this host. Null while it is unknown whether a new private address
+ * is behind NAT: if it were announced as public, it could clash with the address of a host in another private
+ * network.
  */
 function currentLocation(
   { options, nodeId, observedAddresses: observedAddressesOf, mayRaiseLevel }: Describing,

@@ -1,4 +1,4 @@
-/** Reads the space on a file system, for a report that must not hang or fail with the disk. */
+/** Reads the free space on a file system, without hanging or throwing if the disk does not respond or has failed. */
 import { statfs } from 'node:fs/promises';
 import { deadline, untilAborted } from '../../lib/async/deadline.ts';
 
@@ -9,7 +9,10 @@ export interface DiskSpace {
   readonly sizeBytes: number;
 }
 
-/** The reads under way, one for each path, because each that hangs takes a thread from the pool that Raft needs. */
+/**
+ * The pending statfs calls. Callers share one call per path, because each call that hangs blocks a thread of
+ * libuv's pool, which Raft needs too.
+ */
 const reads = new Map<string, Promise<DiskSpace | null>>();
 
 /** The free and total space at a path; null if the file system does not respond, or has no size, like a tmpfs without a limit. */

@@ -57,7 +57,7 @@ export class HealthPort extends PeriodicCheck {
 
   override get problems(): readonly Problem[] {
     const { ip, port, host } = this.#options;
-    // The socket outlasts its address, and works again when that returns.
+    // A listening socket stays open when its address is removed, and works again once the address is back.
     const isLost = this.#server !== null && this.#wasOnInterface && !host.addresses.has(ip);
     return isLost ? [problem('metrics-not-served', { ip, port, reason: null })] : super.problems;
   }

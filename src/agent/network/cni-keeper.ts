@@ -1,7 +1,7 @@
 /**
- * Keeps the CNI configuration in line with the lease, on a host that has asked for that. The data plane then
- * masquerades the pods, because the plugin writes its rules only once for each pod. On other hosts, only checks the CNI
- * files that the user has created from tsflannel's output.
+ * Keeps the CNI configuration file in line with the lease, on a host that is set up for that. The data plane then
+ * masquerades pod traffic, because the CNI plugin writes its rules only once for each pod. On other hosts, this module
+ * only checks the CNI files that the user has created from tsflannel's output.
  */
 
 import { dirname } from 'node:path';
@@ -129,7 +129,7 @@ export class CniKeeper {
     if (!isDeepStrictEqual(this.#goal(), this.#lastGoal)) this.#worker.wake();
   }
 
-  /** Reads the settings again, and compares the file. */
+  /** Reads the settings again, and updates the file if it differs. */
   flush(): Promise<void> {
     return this.#worker.finish();
   }
@@ -157,7 +157,7 @@ export class CniKeeper {
     const { root, dataPlane, readSettings } = this.#options;
     const previous = this.#settings;
     this.#settings = await readSettings().catch((error: unknown) => {
-      // Damaged settings must not cut off the running pods.
+      // Keep masquerading if the settings cannot be read, so that running pods are not cut off.
       if (this.use !== 'none') dataPlane.setPodMasquerade(true);
       throw error;
     });
@@ -180,8 +180,8 @@ export class CniKeeper {
     const file = readCniFile(root, path);
     const network = withEditsOf(replaced, withChainedPlugins(continued, file), file);
     const mtu = keptMtu(lease.mtu, replaced);
-    // Create the file that pods may require even if encryption is off: Multus may still have a copy of an earlier
-    // configuration that requires it.
+    // Create the readiness file even if encryption is off: Multus may still have a copy of an earlier configuration
+    // that requires the file.
     const requiredFile = await markNetworkReady(root, settings);
     // With encryption, pods cannot start without that file. Otherwise a pod that started before the agent after a boot
     // would send clear text by the default route.

@@ -1,6 +1,6 @@
 /**
- * Checks what this host's firewall drops of its own packets to peers. It reports the drops,
- * and tells the diagnosis of a lost path whether its probes could leave.
+ * Checks which of this host's outgoing packets to peers its own firewall drops. Reports the drops, and tells the
+ * diagnosis of a lost path whether the path's probes could leave this host.
  */
 import { setImmediate } from 'node:timers/promises';
 import { PATH_KINDS, type PathKind } from '../../api/path-kinds.ts';
@@ -45,7 +45,10 @@ const RECHECK_MS = 5_000;
 const URGENT_MS = 1_000;
 /** How many peers are checked as a sample of those whose paths work. */
 const SAMPLED_PEERS_MAX = 8;
-/** How many peers with a dead path are examined although their probes leave. The failure of a site has hundreds. */
+/**
+ * How many peers with a dead path are examined although their probes leave this host. The limit is needed because a
+ * site failure leaves hundreds of such peers.
+ */
 const DEAD_PEERS_MAX = 32;
 
 interface OutputCheckOptions {
@@ -97,14 +100,14 @@ export class OutputCheck extends PeriodicCheck {
     this.#wasFiltered = isFiltered;
   }
 
-  /** What the firewall drops on the path in use to a subnet, and of the connections to its host's agent. */
+  /** The firewall's drops towards a subnet: on the path in use, and on connections to the agent of its host. */
   dropsTo(subnet: Cidr): DropsToPeer {
     const { paths } = this.#options.dataPlane;
     const kind = paths.current.get(subnet)?.kind ?? null;
     const { paths: ofPaths, agent = [] } = this.#peers.get(subnet) ?? {};
     const path = kind === null ? undefined : ofPaths?.get(`${subnet} ${kind}`);
-    // Probes that began before the rule was added still leave, as an established connection. If those are lost, the
-    // rule is not the cause.
+    // Ignore rules against probes unless the kernel has refused to send a probe. A probe flow that is older than the
+    // rule still passes as an established connection, so the rule does not explain its loss.
     const haveLeft = kind !== null && !paths.filtered.has(`${subnet} ${kind}`);
     return { kind, path: path && haveLeft ? { ...path, probes: [] } : path, agent };
   }
@@ -124,7 +127,8 @@ export class OutputCheck extends PeriodicCheck {
     const peers = new Map<Cidr, PeerDrops>();
     const found: { readonly name: string; readonly drops: Drops }[] = [];
     for (const peer of examined) {
-      // A thousand peers take a third of a second, for which Raft and DNS must not wait.
+      // Yield to the event loop: examining a thousand peers takes a third of a second, too long to block Raft and
+      // DNS.
       await setImmediate();
       const result = await this.#examine(reading, peer);
       for (const subnet of subnetsOf(peer)) peers.set(subnet, result);
@@ -211,7 +215,10 @@ export class OutputCheck extends PeriodicCheck {
     return { src, dst, out: await uplinkTo(host, dst, kernel), range };
   }
 
-  /** Whether conntrack has WireGuard's connection, as after a packet of the peer. Its replies pass a stateful firewall. */
+  /**
+   * Whether conntrack has an entry for the WireGuard flow, for example because the peer has sent a packet. This
+   * host's packets then pass a stateful firewall as replies.
+   */
   #isTracked({ src, dst }: Way, port: number): boolean {
     const tuple = { protocol: IP_PROTOCOL.udp, src, dst, srcPort: port, dstPort: port };
     try {

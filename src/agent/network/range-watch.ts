@@ -1,6 +1,7 @@
 /**
- * Checks whether the cluster's ranges hide anything that this host needs, and keeps the warnings for `status`. A range was
- * free on the hosts that responded when it was chosen, but hosts, VPNs and DNS servers come later. It changes nothing.
+ * Checks whether the cluster's address ranges shadow routes, DNS servers or peers that this host needs, and keeps
+ * the warnings for `status`. A range was free on the hosts that responded when it was chosen, but hosts, VPNs and
+ * DNS servers may be added later. The check changes nothing on the host.
  */
 
 import { isDeepStrictEqual } from 'node:util';
@@ -25,8 +26,8 @@ import type { HostKernel, System } from '../../linux/system.ts';
 import { readAllResolvers } from '../../runtime/containers/resolver-settings.ts';
 
 /**
- * The interval of checks without an event. The kernel sends none for a VPN's own routing table, and none exist for DNS
- * servers.
+ * The interval of the periodic check, which finds the changes that cause no kernel event: those of a VPN's own
+ * routing table, and of DNS servers.
  */
 const INTERVAL_MS = 30_000;
 const SETTLE_MS = 1_000;
@@ -43,8 +44,8 @@ export class RangeWatch extends PeriodicCheck {
   #pauseMs = 0;
   #lastTookMs = 0;
   /**
-   * The ranges in which no connection was found. The cluster's routes prevent new connections to outside hosts in them,
-   * so one search is enough.
+   * The ranges in which no open connection to an external host was found. They are not searched again, because the
+   * cluster's routes prevent new connections of that kind.
    */
   #searched: readonly Cidr[] = [];
 
@@ -101,14 +102,15 @@ export class RangeWatch extends PeriodicCheck {
       if (all !== undefined)
         routes.push(await this.#kernel.foreignRoutes(all), await this.#kernel.policyRoutes(all));
     }
-    // Nothing is reached by a blackhole route, such as one that keeps private addresses from leaving the host.
+    // Keep only unicast routes. A blackhole route, such as one that keeps private addresses from leaving the host,
+    // has no destination that a range could shadow.
     return routes.flat().filter(({ type }) => type === 'unicast');
   }
 
   async #hiddenPeers(ranges: readonly ClusterRange[], own: ReadonlySet<Ip>): Promise<readonly Ip[]> {
     const all = ranges.map(({ range }) => range);
     if (isDeepStrictEqual(all, this.#searched)) return [];
-    // Containers of other hosts can connect to this host's address within their range.
+    // Skip connections whose local address is in the range too: their peer may be a container of another host.
     const hidden = await this.#system.openConnections(own, ({ local, peer }) =>
       ranges.some((one) => isHidden(one, peer) && !cidrContains(one.range, local)),
     );

@@ -36,8 +36,8 @@ export interface NetworkResources {
   readonly ruleChanges: RuleChanges;
   readonly tables: NftTables;
   /**
-   * The tables of policies, projects and services. They are separate, so that withdrawing a permission or a replica
-   * does not wait for DNS.
+   * The nftables tables of policies, projects and services. They are kept apart from `tables`, so that withdrawing a
+   * permission or a replica does not wait for an update of the DNS rules.
    */
   readonly urgentTables: NftTables;
   readonly sockets: LocalSockets;
@@ -101,7 +101,8 @@ export async function openNetworkResources(
     ...(runtime !== null && { bootFilter: new NetworksBootFilter(system.root, runtime) }),
     ...(runtime?.name === 'Docker' && { subnetBootFilter: new SubnetBootFilter(system.root) }),
   });
-  // The tools start while the agent does other work. A failed check is reported where the firewall is used.
+  // The check is not awaited, so that the firewall tools start while the agent does other work. A failure is reported
+  // where the firewall is used.
   const checked = firewall.check().catch(() => undefined);
   cleanup.add({ close: () => checked });
   const sockets = new LocalSockets(system, kernel);

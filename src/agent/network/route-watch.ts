@@ -18,8 +18,8 @@ import { ROUTE_PROTOCOL } from '../../linux/ownership.ts';
 import type { Sysctls } from '../../linux/proc/sysctl.ts';
 
 /**
- * The interval of checks without an event. The kernel's events cover only the main table, and there only default routes
- * and those to peers.
+ * The interval of periodic checks. They are needed because route events cover only the main table, and in it only
+ * default routes and routes to peers.
  */
 const INTERVAL_MS = 30_000;
 /** The pause after an event, which also limits the checks while a routing daemon is busy. */
@@ -52,7 +52,8 @@ export class RouteWatch extends PeriodicCheck {
 
   #concerns(event: KernelEvent): boolean {
     if (event.kind === 'route') return event.protocol !== ROUTE_PROTOCOL;
-    // The kernel sends no route event when it deletes a route along with its interface or source address.
+    // Recheck open problems on link and address events too, because the kernel sends no route event when it deletes a
+    // route along with its interface or source address.
     if (event.kind === 'link' || event.kind === 'address') return this.problems.length > 0;
     return event.kind === 'rule' || event.kind === 'overflow';
   }

@@ -1,4 +1,7 @@
-/** Lets one agent program a kernel. Two would each delete the other's routes and rules, whatever their folders and networks. */
+/**
+ * Ensures that only one agent programs a host's kernel. Two agents would delete each other's routes and rules, even
+ * with different data directories and networks.
+ */
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { type KernelLock, LOCK_GROUP } from '../../linux/netlink/firewall/kernel-lock.ts';

@@ -55,7 +55,7 @@ export async function newestState({ replica, signal }: Operation): Promise<Clust
   return localState(replica);
 }
 
-/** Like `newestState`, after a change that has succeeded. Its error says that the change stands. */
+/** Like `newestState`, for use after a successful change. If it fails, the error says that the change was made. */
 export async function stateAfterChange(operation: Operation): Promise<ClusterState> {
   return await newestState(operation).catch((error: unknown) => {
     if (!(error instanceof TsflannelError)) throw error;
@@ -82,8 +82,8 @@ export async function change<K extends CommandResultKind>(
 }
 
 /**
- * Removes the advice about the quorum from the error for a missing response, unless most voters are missing. Other
- * errors stay as they are.
+ * Removes the advice about the quorum from an UnconfirmedError (the leader's response did not arrive) if a majority of
+ * the voters is available. Other errors are returned unchanged.
  */
 export function explainUnconfirmed(replica: Replica, error: unknown): unknown {
   if (!(error instanceof UnconfirmedError)) return error;

@@ -1,7 +1,7 @@
 /**
- * Tells each peer to fetch the MACs of this host's load-balancing bonds, which send from several MACs. Repeats that
- * until the peer has them: at the start, when they change, and when the peer is new. A host that has never had such a
- * bond sends nothing. bond-records.ts is the receiving side.
+ * Tells each peer to fetch the MACs of this host's load-balancing bonds, which send from several MACs. A peer is told
+ * at the start, when the MACs change and when it is new, with retries until it has them. A host that has never had such
+ * a bond sends nothing. bond-records.ts is the receiving side.
  */
 import type { ReplicaId } from '../../../../raft/index.ts';
 import type { Member } from '../../../cluster/state/members/member.ts';

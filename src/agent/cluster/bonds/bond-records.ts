@@ -15,7 +15,7 @@ import type { Mac } from '../../../lib/net/mac.ts';
 import { type Querier, queryHost } from '../queries/query-host.ts';
 import { rateLimit } from '../queries/rate-limit.ts';
 
-/** The limit for each peer's announcements, each of which may cost a write to the disk and to the firewall. */
+/** The rate limit for each peer's announcements, because each may cost a write to the disk and to the firewall. */
 const RATE = { burst: 5, intervalMs: 1_000 };
 
 export class BondRecords {

@@ -27,7 +27,7 @@ export async function askMember(
   const wasConnected = replica.reachesAgent(target);
   const response = await askOverOpenSessions(replica, target, query, signal);
   if (wasConnected || (response !== undefined && errorOf(response) !== 'not-understood')) return response;
-  // A session with the target may be about to open. Between two learners this fails at once.
+  // Try the target directly, as a session with it may be about to open. Between two learners this fails at once.
   return (await replica.ask(target, query, signal)) ?? (isPeer(replica, target) ? undefined : response);
 }
 

@@ -2,7 +2,7 @@
 import { TokenBucket } from '../../../../raft/token-bucket.ts';
 import { EXIT, TsflannelError } from '../../../lib/errors.ts';
 
-/** Returns a function to call for each query. It throws TsflannelError for one above the rate. */
+/** Returns a function to call for each query, which throws TsflannelError if the query exceeds the rate limit. */
 export function rateLimit(rate: { readonly burst: number; readonly intervalMs: number }): () => void {
   const bucket = new TokenBucket(rate);
   return () => {

@@ -212,7 +212,10 @@ export function withHistory(
   return [...present, ...removed.slice(0, REMOVED_MAX)].map(withLost);
 }
 
-/** What a learner may know: the containers on the cluster's networks, without images, ports, local networks and history. */
+/**
+ * Reduces a container list to what a Raft learner may see: the containers on the cluster's networks, without
+ * images, ports, local networks and history.
+ */
 export function forLearners(containers: readonly HostContainer[]): readonly HostContainer[] {
   return containers.flatMap((full) => {
     const { startedAt, startError, endedAt, restarts, outOfMemory, removed, ...container } = full;

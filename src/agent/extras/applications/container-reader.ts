@@ -25,7 +25,7 @@ interface Listing {
 
 export class ContainerReader {
   readonly #agent: AgentParts;
-  /** The values that the listings were made from. Each is replaced when it changes. */
+  /** The values that the listings were built from. They are immutable, so comparing references detects a change. */
   #inputs: readonly unknown[] = [];
   #all: readonly HostContainer[] = [];
   #listings: Partial<Record<'voter' | 'learner', Listing>> = {};

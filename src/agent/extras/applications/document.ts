@@ -19,7 +19,10 @@ import { exceptionsFor, explainEgress, mergeEgressDenials } from '../../../diagn
 import { type Directory, inListOrder, mergeFlows } from '../../../diagnose/connections/merge.ts';
 
 export const CONNECTIONS_MAX = 10_000;
-/** The size limits of the containers, the connections and the denials. All fit into a response of the control socket. */
+/**
+ * The size limits of the lists of containers, connections and denials. Together the lists fit into one response of the
+ * control socket.
+ */
 const LIST_BYTES_MAX: number = 7 << 20;
 const DENIAL_BYTES_MAX: number = 1 << 20;
 

@@ -205,7 +205,7 @@ async function hostAddresses(agent: AgentParts): Promise<HostAddresses> {
   const { snapshot } = dataPlane;
   const leases = [snapshot?.own ?? [], snapshot?.draining ?? []].flat();
   const slices = dataPlane.networks.list.flatMap(({ slice }) => slice ?? []);
-  // Docker's subnet of a named network is the whole range, most of which is on other hosts.
+  // Skip named networks: Docker's subnet for one is its whole range, most of which is on other hosts.
   const bridged = (engine.state?.networks ?? [])
     .filter(
       ({ device }) => device !== null && !dataPlane.networks.list.some(({ bridge }) => bridge === device),

@@ -4,7 +4,10 @@ import type { QueryFailure } from '../../cluster/queries/query-host.ts';
 
 /** The age up to which a result is reused without a new request. */
 const FRESH_MS = 200;
-/** The age up to which the last result is used if a request takes longer than WAIT_MS. `unreachable` is used at any age. */
+/**
+ * The age up to which the last result is used if a request takes longer than WAIT_MS. A last result of
+ * `unreachable` is used at any age.
+ */
 const USABLE_MS = 3_000;
 const WAIT_MS = 700;
 
@@ -18,8 +21,8 @@ export class HostPoll<T extends object> {
   #request: Promise<void> | null = null;
 
   /**
-   * Sends the request unless one is under way. Resolves when `report` and `failure` are updated, or a late response is
-   * not worth the wait.
+   * Sends a request, unless one is under way or the last result is fresh. Resolves when `report` and `failure` are
+   * updated, or after WAIT_MS if the last result is still usable.
    */
   async refresh(send: () => Promise<T | QueryFailure>): Promise<void> {
     const ageMs = performance.now() - this.#settledAtMs;

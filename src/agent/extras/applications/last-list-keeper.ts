@@ -87,7 +87,7 @@ export class LastListKeeper implements Feature {
     return { ...list, containers: forLearners(list.containers), ranAtDrain: null };
   }
 
-  /** Takes a list that a host has just reported. */
+  /** Stores the container list that a host has just reported. */
   remember(host: NodeId, reported: ReportedList): void {
     const before = this.#store.lists.get(host);
     if (before === undefined && !this.#hosts.has(host)) return;

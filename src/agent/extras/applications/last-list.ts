@@ -87,7 +87,7 @@ export function lastKnownContainers(
 ): readonly HostContainer[] {
   const unmatched = new Map(announced.map((container) => [container.name, container]));
   const updated = last.map((container): HostContainer => {
-    // A container's first DNS name is not its own name if that has a dot.
+    // If a container's name has a dot, its first DNS name is a different name, so `isOwnRecord` also compares ids.
     const dnsNames = container.networks.flatMap(({ names }) => names.slice(0, 1));
     const isOwnRecord = (name: string): boolean =>
       name === container.name.toLowerCase() || unmatched.get(name)?.id === container.id;

@@ -23,7 +23,7 @@ export function projectAdvice(
   const connected = new Set(
     own.filter(({ networks }) => networks.some(({ kind }) => kind !== 'local')).map(({ project }) => project),
   );
-  // The catalog lacks stopped containers, and those that are hidden from DNS.
+  // Add the host's last known list, because the catalog lacks stopped containers and those hidden from DNS.
   const lastKnownOn = ({ nodeId, containers }: CatalogHost): readonly HostContainer[] => {
     const announced = announcedContainers(containers, catalog.settings.networks.named);
     const known = lastKnownContainers(lastLists.get(nodeId)?.containers ?? [], announced);

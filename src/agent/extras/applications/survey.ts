@@ -23,7 +23,7 @@ import { applicationsDocument, type SurveyedHost } from './document.ts';
 import { HostPoll } from './host-poll.ts';
 import { lastKnownContainers, namesWithoutContainer } from './last-list.ts';
 
-/** The flows that all hosts together may report, which bounds the time to merge them. */
+/** The maximum number of flows that all hosts together may report. It bounds the time to merge them. */
 const CLUSTER_FLOWS_MAX = 25_000;
 /** How long a host's last containers are still shown while its runtime is stopped. The runtime may have been uninstalled. */
 const WITHOUT_RUNTIME_MS = 24 * 3_600_000;
@@ -118,7 +118,8 @@ export class ApplicationSurvey implements Disposable {
         method,
         known,
       });
-      // The error may be a forwarding voter's, so it does not tell when the host was seen.
+      // Clear the time when the host was last seen: these errors may come from a voter that forwards the query, so
+      // they do not prove that the host has responded.
       if (failure === 'old' || failure === 'busy') host.lastSeenMs = null;
       if (failure !== null) return failure === 'refused' ? 'unreachable' : failure;
       host.lastSeenMs = Date.now();

@@ -79,7 +79,7 @@ export class ApiClient {
   readonly #limits: ApiLimits;
   #server = '';
 
-  /** Creates a client. Reads the credentials once, so that a mistake in them ends the start. Throws TsflannelError. */
+  /** Creates a client. Reads the credentials once, so that invalid ones fail at startup. Throws TsflannelError. */
   static async open(
     readAccess: () => Promise<ApiAccess>,
     limits: ApiLimits = API_LIMITS,

@@ -10,8 +10,8 @@ const LONGEST_MS = 10_000;
 const RETRY_AFTER_MS_MAX = 300_000;
 
 /**
- * Exponential backoff with jitter, so that thousands of nodes do not return to a restarted server at once. It begins after
- * the pause that the server has asked for.
+ * The pause before a retry: the server's Retry-After plus an exponential backoff. The backoff has jitter, so that
+ * thousands of nodes do not return to a restarted server at once.
  */
 export function retryPauseMs(failures: number, retryAfterMs = 0): number {
   const backoff = backoffMs(failures, FIRST_MS, LONGEST_MS) * (0.5 + Math.random() / 2);

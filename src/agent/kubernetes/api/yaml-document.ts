@@ -1,4 +1,7 @@
-/** Parses YAML that may have secrets. The library is loaded only here, and its messages, which quote the text, are not passed on. */
+/**
+ * Parses YAML that may contain secrets. Only this file loads the `yaml` library. The library's error messages are not
+ * passed on, because they quote the input.
+ */
 import { DecodeError } from '../../../lib/text/strict-json.ts';
 
 const DEPTH_MAX = 64;

@@ -34,10 +34,10 @@ import { unlessInEffect } from './lost-response.ts';
 import { checkConfigRules, refusedRuleProblems } from './refused-rules.ts';
 
 /**
- * Sets the network configuration. With `yes` the user accepts that hosts get other subnets, and that unreachable hosts
- * miss a change of encryption. Throws TsflannelError: an invalid configuration (exit 2), hosts that would get other
- * subnets (exit 9), a network or port that hosts use, or a concurrent change (both exit 7), or firewall rules
- * that this host refuses (exit 1).
+ * Sets the network configuration. With `yes` the user accepts that hosts get other subnets, and that unreachable
+ * hosts miss a change of encryption. Throws TsflannelError: an invalid configuration (exit 2), hosts that would get
+ * other subnets (exit 9), a network or port that hosts use, or a concurrent change (both exit 7), or firewall rules
+ * that this host cannot apply after the change is committed (exit 1).
  */
 export async function setConfig(
   operation: AgentOperation,

@@ -23,7 +23,7 @@ import { findMember } from './members.ts';
 /** How long all hosts have to confirm. That covers the restart of an agent. */
 const CONFIRMATION_MS = 15_000;
 const RETRY_MS = 250;
-/** How long a host works on one query. */
+/** How long `confirmCatalog` waits for this host to catch up before it responds. */
 const RESPONSE_MS = 3_000;
 
 type ContainerFindings = Pick<
@@ -124,7 +124,7 @@ async function unconfirmedHosts(
     await queryAll(agent.cluster, [...waiting], async (member) => {
       const { response, failure } = await queryHost(agent.cluster, member.nodeId, query, signal);
       const isExcused = failure === 'unreachable' && (member.drained || isGone(member)) && isLost(member);
-      // An outdated host has nothing to confirm: no host can be drained while it is a member.
+      // A host with an older version has nothing to confirm: while it is a member, no host can be drained.
       if (response?.isApplied || isExcused || failure === 'old') waiting.delete(member);
     });
     if ([...waiting].every(isLost)) break;

@@ -68,8 +68,8 @@ function publicAddresses(
 }
 
 /**
- * Records whether the member should vote, and waits until it has that role. Does not wait if the change also needs
- * another host to join or change its role, because the number of voters stays odd, or if the voters cannot connect to it.
+ * Records whether the member should vote, and waits until it has that role. Does not wait if the voters cannot
+ * connect to the member, or if another host must first join or change its role to keep the number of voters odd.
  */
 export async function changeRole(
   operation: Operation,

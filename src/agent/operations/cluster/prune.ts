@@ -18,7 +18,10 @@ interface Search {
   readonly downForMs: number;
   /** The node ids to check; by default those of all learners. */
   readonly ids?: readonly string[];
-  /** The names of the voters that may be missing, because the user was warned; by default any voter may. */
+  /**
+   * The names of the unreachable voters that the user was warned about. Any other unreachable voter aborts the
+   * search. If this is left out, none does.
+   */
   readonly missingVoters?: readonly string[];
   /** Called for each host right after it was found to be gone. */
   readonly onGone?: (member: Member) => Promise<void>;

@@ -31,7 +31,10 @@ export async function createToken(
   };
 }
 
-/** The hosts that may become the leader, and may be too old to enforce a binding token (whose hosts stay learners). */
+/**
+ * The hosts that may become the leader, but whose version may be too old to enforce a binding token. Hosts that join
+ * with such a token must stay learners.
+ */
 async function olderVoters(replica: Replica): Promise<readonly string[]> {
   const obstacles = await replica.levels.obstacles(BINDING_LEVEL, true);
   const older = new Set(obstacles.map(({ name }) => name));
@@ -60,8 +63,8 @@ export function joinCommand(agent: CoreParts, token: string): string {
 }
 
 /**
- * The tokens that the leader accepts. One that CA replacements have nearly or wholly outdated gets
- * `caReplacementsLeft`; it stays listed because its secret is valid until it is revoked.
+ * The tokens that the leader accepts. A token that CA replacements have outdated, or soon will, gets
+ * `caReplacementsLeft`. An outdated token stays listed, because its secret is valid until it is revoked.
  */
 export function listTokens(replica: Replica, state: ClusterState): readonly TokenEntry[] {
   const now = { time: replica.clusterTime, wallMs: Date.now() };

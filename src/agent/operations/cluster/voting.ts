@@ -49,8 +49,8 @@ export async function votingState(replica: Replica | null): Promise<VotingState 
 }
 
 /**
- * The learners that the voters cannot connect to, each with the names of those voters. Those that matter most when
- * `target` changes its role are checked now; for the others, the leader's last result counts.
+ * The learners that some voters cannot connect to, each with the names of those voters. The learners that a change of
+ * `target`'s role would promote first are checked now; for the others, the leader's last result is used.
  */
 export async function learnersWithClosedPorts(
   replica: Replica,
@@ -136,7 +136,10 @@ async function blockedHosts(replica: Replica): Promise<Blocked> {
   return new Map(hosts.map((host) => [host.replica, host.from]));
 }
 
-/** The voters' reports. If running voters are disconnected from each other, they are asked again after SETTLE_MS. */
+/**
+ * Each voter's report of its connections to the other voters. If running voters are disconnected from each other, they
+ * are queried again after SETTLE_MS.
+ */
 async function settledSessions(replica: Replica, voters: readonly ReplicaId[]): Promise<SessionReports> {
   const reports = await sessions(replica, voters);
   const isAnyDown = [...reports.values()].some((connected) => connected.length === 0);

@@ -1,11 +1,11 @@
-/** What `network create` and `update` check, add and say about `--egress`. Pure. */
+/** The validation, defaults and notices of `network create` and `network update` for `--egress`. Pure. */
 import type { NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import { exceptedProjects, type Restrictions } from '../../../config/restrictions.ts';
 import { EXIT, shortList, type UserError, userError } from '../../../lib/errors.ts';
 
 /**
- * The error for `--allow-to` exceptions of single projects without an enforced policy; else null. Only such a policy
- * keeps a container from taking the address of another project's.
+ * The error if `--allow-to` has per-project exceptions but the network's policy is not enforced; else null. Only an
+ * enforced policy keeps a container from using the address of another project's container.
  */
 export function exceptionError(
   name: string,
@@ -49,8 +49,8 @@ export function egressNotices(network: NamedNetwork): readonly string[] {
 }
 
 /**
- * Warns that going from `--egress internet` to `audit` opens the LAN for all projects. The user may have meant just one
- * further project.
+ * Warns that going from `--egress internet` to `audit` opens the LAN for all projects. The user may have meant to audit
+ * just one more project.
  */
 export function reopeningNotices({ name, egress }: NamedNetwork, changes: Restrictions): readonly string[] {
   if (egress !== 'internet' || changes.egress !== 'audit') return [];

@@ -18,7 +18,7 @@ import type { LocalParts } from '../../extras/agent-parts.ts';
 
 export interface RangeInUse {
   readonly range: Cidr;
-  /** A phrase that names its user: `the Docker network legacy`. */
+  /** A phrase that names what uses the range, such as `the Docker network legacy`. */
   readonly by: string;
 }
 
@@ -31,7 +31,8 @@ export async function rangesInUseHere(agent: LocalParts, within: Cidr): Promise<
     networks?.readExisting() ?? engine.state?.networks ?? [],
     system.openConnections(new Set(addresses.map(({ ip }) => ip)), ({ peer }) => cidrContains(within, peer)),
   ]);
-  // Our routing rule for a network's range would override the routes that a VPN keeps in a table of its own.
+  // Include policy routes: our routing rule for a network's range would override the routes that a VPN keeps in its own
+  // table.
   const foreign = [...(await kernel.foreignRoutes(within)), ...(await kernel.policyRoutes(within))];
   const all = [
     ...existing.flatMap(({ name, subnets }) =>

@@ -96,7 +96,8 @@ export async function createNetwork(
   } catch (error) {
     const isConflict = error instanceof TsflannelError && error.refusal.exitCode === EXIT.conflict;
     if (!params.ifNeeded || !isConflict) throw error;
-    // Look for the network only after the conflict, which also finds one that another host has created concurrently.
+    // Look for an existing network only after the conflict. This order also finds a network that another host has
+    // created concurrently.
     const state = await newestState(operation);
     const existing = state.networks.find((network) => network.name === params.name && !isRemoved(network));
     if (existing === undefined) throw error;
@@ -112,7 +113,8 @@ function requireEqual(
   existing: NamedNetwork,
   params: Params<'networkCreate'>,
 ): void {
-  // A reinstalled host has its former name, but not the access of the removed member.
+  // Leave removed members out of the comparison. A reinstalled host has its former name, but does not inherit the
+  // removed member's host access.
   const { hostAccess } = existing;
   const ofMembers =
     typeof hostAccess === 'object'
@@ -154,7 +156,8 @@ async function createNewNetwork(
       { kind: 'network-create', id, name, range, internal, ...options },
       'network-created',
     ).catch((error: unknown) => {
-      // A concurrent command has taken the range. The newer state shows that, so the next attempt differs.
+      // Retry if a concurrent command has taken the range. The next attempt reads the newer state, so it does not
+      // propose the same range.
       if (!(error instanceof TsflannelError) || error.refusal.code !== 'network-range-in-use') throw error;
     });
     if (created !== undefined)
@@ -204,7 +207,7 @@ export async function updateNetwork(
   };
 }
 
-/** Whether a host has missed a query although its agent is connected. */
+/** Whether a host has failed to respond to a query although its agent is connected. */
 function isSlow({ replica }: Operation, { node, state }: NetworkHost): boolean {
   const member = replica.state?.members.get(toNodeId(node.id));
   return state === 'unreachable' && member !== undefined && replica.reachesAgent(member.replicaId);
@@ -224,7 +227,10 @@ async function applyOptions(
   return detailsOf(operation, state, network, hosts);
 }
 
-/** The options for the Raft command. Those that change nothing are left out, so that a default raises no feature level. */
+/**
+ * The options for the Raft command. Unchanged options are left out, so that a default value does not make the command
+ * require a higher feature level.
+ */
 function optionsOf(
   state: ClusterState,
   { hostAccess, shareLabels }: Omit<Params<'networkUpdate'>, 'network'>,
@@ -299,7 +305,7 @@ export async function removeNetwork(
       ? host.reason === null
       : host.state !== 'removed' && host.state !== 'unreachable' && !host.featureFailed;
   const hosts = await stateOnHosts(operation, state, removed, isBusy);
-  // The range is free for the next command only after the hosts' confirmations.
+  // Wait until the replicated state records these hosts' removals. Only then can the next command reuse the range.
   const confirming = hosts.filter((host) => host.state === 'removed').map(({ node }) => node.id);
   const { replica, signal } = operation;
   await replica.until(() => {
@@ -368,7 +374,10 @@ async function stateOnHosts(
   return hosts.sort((a, b) => (a.node.name < b.node.name ? -1 : 1));
 }
 
-/** Finds a network by its name, or else by its id or a unique prefix of it. One in use comes before a removed one. */
+/**
+ * Finds a network by its name, or else by its id or a unique id prefix. If several networks have the name, an
+ * existing network is preferred to a removed one.
+ */
 function findNetwork({ networks }: ClusterState, reference: string): NamedNetwork {
   const named = networks.filter(({ name }) => name === reference);
   const byId = networks.filter(({ id }) => reference.length >= ID_PREFIX_MIN && id.startsWith(reference));

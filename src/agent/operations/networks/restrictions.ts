@@ -18,7 +18,10 @@ import { unmatchedOnNetwork } from '../../../services/catalog/unmatched-entries.
 import { isSameValue } from './differences.ts';
 import { egressNotices, withProjectList } from './egress.ts';
 
-/** The wanted restrictions that change something. The others are left out, so that a default raises no feature level. */
+/**
+ * The restrictions in `wanted` that differ from the current ones. Unchanged ones are left out, so that passing a
+ * default value does not raise the cluster's feature level.
+ */
 export function changedRestrictions(wanted: Restrictions, before: Restrictions = {}): Restrictions {
   const present = new Map(Object.entries({ ...NO_RESTRICTIONS, ...restrictionsOf(before) }));
   const given = Object.entries(restrictionsOf(wanted));
@@ -35,7 +38,7 @@ export function needsAuditStep(before: Restrictions, { policy }: Restrictions): 
   return policy === 'enforce' || (policy === 'open' && before.policy === 'enforce');
 }
 
-/** Why a network cannot go on from `audit` to `enforce`; else null. */
+/** The error that keeps a network from moving from `audit` to `enforce`; null if there is none. */
 export function enforcementError(
   name: string,
   hosts: readonly NetworkHost[],
@@ -84,7 +87,7 @@ export function permissionsOn(
     .sort((a, b) => (a.server < b.server ? -1 : 1));
 }
 
-/** The notices for options and entries that have no effect, such as a mistyped entry. */
+/** The notices for options and `--allow-from` entries that have no effect, such as a mistyped entry. */
 export function restrictionNotices(network: NamedNetwork, hosts: readonly CatalogHost[]): readonly string[] {
   const { name, allowFrom = [] } = network;
   const notices: string[] = [];

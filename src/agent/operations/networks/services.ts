@@ -31,8 +31,8 @@ export function findService(services: readonly ServiceEntry[], reference: string
 }
 
 /**
- * Releases a service's address. Throws TsflannelError if the service has containers, and without `yes` if it may have
- * some (exit 9).
+ * Releases a service's address. Throws TsflannelError if the service has containers. Without `yes`, it also throws
+ * (exit 9) if the cluster's container list is incomplete.
  */
 export async function removeService(
   operation: Operation<'network' | 'extras'>,
@@ -44,8 +44,8 @@ export async function removeService(
   const network = networks.find((each) => each.name === service.network && !isRemoved(each));
   if (network === undefined) throw noSuchService(reference);
 
-  // Also list the stopped containers, which the Raft log does not record: their host would request the address again at
-  // once.
+  // Also count stopped containers as users, although the Raft log does not record them. If the address were released,
+  // their host would request it again at once.
   const survey = await reportsOf(agent.extras).survey.get();
   const listed = await survey.applications(replica, false);
   const users = [

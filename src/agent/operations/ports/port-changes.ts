@@ -108,8 +108,8 @@ function rangeOf({ protocol, first, last }: PortRange): PortRange {
 }
 
 /**
- * The ports to check for conflicts with a host's own programs: those that it would newly take over. Under `--on all`, a
- * host's programs have kept their ports so far.
+ * The ports that a host would newly take over, which must be checked for conflicts with its own programs. A port that
+ * changes from `--on all` to named hosts counts as new, because under `--on all` a host's programs keep their ports.
  */
 function portsToCheck(
   state: ClusterState,
@@ -125,8 +125,8 @@ function portsToCheck(
 }
 
 /**
- * Throws TsflannelError if a host cannot take its role for these ports. An outdated host is left to the check of the
- * feature level.
+ * Throws TsflannelError if a host cannot be an entry or target host for these ports. A host whose agent is too old for
+ * the query passes here, and is left to the check of the cluster's feature level.
  */
 async function checkHost(
   { agent, signal }: Operation,

@@ -17,7 +17,7 @@ import type { HostNetwork } from '../../network/host-network.ts';
 /** The timeout of a test connection. An entry host with several target hosts holds back a refusal for three seconds. */
 const CONNECT_MS = 4_000;
 
-/** Whether this host has an address, and so forwards ports on it. Loopback addresses do not count. */
+/** Whether `address` belongs to this host, which then forwards ports on it. Loopback addresses do not count. */
 export async function hasAddress({ kernel, dataPlane }: HostNetwork, address: Ip): Promise<boolean> {
   if (address === dataPlane.snapshot?.own?.attributes.publicIp) return true;
   const { addresses } = await kernel.interfaces();
@@ -25,8 +25,8 @@ export async function hasAddress({ kernel, dataPlane }: HostNetwork, address: Ip
 }
 
 /**
- * Tests a TCP port, if this host forwards it. Its rules send one client always to the same target host, so each of the
- * others is tested too.
+ * Tests a TCP port, if this host forwards it. The forwarding rules always send a given client to the same target
+ * host, so the target hosts are also tested directly.
  */
 export async function testPort(
   agent: LocalParts,
@@ -47,8 +47,8 @@ export async function testPort(
 }
 
 /**
- * Connects to the target hosts of a port. Leaves out a host that gets all connections, and one that gets none for a
- * known reason.
+ * Connects to each target host of a port directly. Skips a host that is the only active target, and an inactive host
+ * that is already known not to serve the port.
  */
 async function testTargets(
   network: HostNetwork,

@@ -18,7 +18,9 @@ import { hasAddress, testPort } from './port-probes.ts';
 
 const CATCH_UP_MS = 7_000;
 
-/** What keeps this host from its role in a `port add`. */
+/**
+ * Checks a `port add` on this host: returns the conflicting uses of the ports, and any obstacle to the transit tunnel.
+ */
 export async function checkPorts(
   agent: AgentParts,
   query: QueryOf<'port-check'>,
@@ -36,7 +38,7 @@ export async function checkPorts(
     sockets: system.listeningPorts(),
   });
   const clashes = query.ports.flatMap((range) => {
-    // A port may move away from the container that has served it so far.
+    // Check a former target like a target, so that a port can move away from the container that has served it so far.
     const wasTarget = snapshot?.ports?.list.some((old) => isSameRange(old, range) && isTarget(old, nodeId));
     return clashesWith(range, uses, query.isTarget || wasTarget === true);
   });
@@ -53,8 +55,8 @@ async function tunnelObstacle(agent: LocalParts): Promise<string | null> {
   const { links } = await agent.network.kernel.interfaces();
   const rival = links.find(({ vxlan }) => vxlan?.vni === vni && vxlan.port === port);
   if (rival !== undefined) return `the device ${rival.name} has the VNI ${vni}`;
-  // Only a range inside the tunnel's conflicts. A wider route, such as a VPN's half of the default route, keeps
-  // working.
+  // A range is a conflict only if it lies inside the tunnel's range. A wider route, such as a VPN's half of the default
+  // route, keeps working.
   const used = (await rangesInUseHere(agent, TRANSIT_RANGE)).find(({ range }) =>
     cidrCovers(TRANSIT_RANGE, range),
   );

@@ -28,7 +28,7 @@ interface Report {
   readonly failure: QueryFailure | null;
 }
 
-/** Queries the chosen hosts for their ports. Each responds once it has applied this host's log. */
+/** Queries the chosen hosts for their ports. Each responds once it has applied the Raft log as far as this host has. */
 export async function gatherReports(
   { agent, replica, signal }: Operation,
   isChosen: (member: Member) => boolean,
@@ -77,8 +77,8 @@ export async function examinePort(
 }
 
 /**
- * The report of the entry host that `host` names. Member records have only some of a host's addresses, so the entry
- * hosts are queried for any other.
+ * The report of the entry host that `host` names. Member records have only some of a host's addresses, so for an
+ * unrecorded address the entry hosts are asked whether they have it.
  */
 async function reportOfEntry(
   operation: Operation<'network'>,
@@ -93,7 +93,8 @@ async function reportOfEntry(
   const at = parseIp(host);
   if (named !== undefined || at === undefined || ipFamily(at) !== 4) return named;
 
-  // Many hosts have an address such as 172.17.0.1. It means this host, or else the only entry host that has it.
+  // Many hosts may share an address, such as 172.17.0.1. If this host has the address, it means this host. Otherwise
+  // exactly one entry host must have it.
   const isOwn = await hasAddress(agent.network, at);
   const mayHaveIt = ({ nodeId }: Member): boolean =>
     isEntry(port, nodeId) && isOwn === (nodeId === agent.cluster.nodeId);

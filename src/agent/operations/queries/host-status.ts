@@ -48,7 +48,7 @@ async function ownStatus(agent: RunningAgent, scope: StatusScope): Promise<Statu
 }
 
 function withoutPaths({ ...peer }: PeerStatus): PeerStatus {
-  // The tunnel to a relayed peer stays, because it names the relay.
+  // Keep the details of the path in use to a relayed peer, because they name the relay.
   const kept = relayInUse(peer) === null ? null : peer.path;
   for (const kind of PATH_KINDS) if (kind !== kept) Reflect.deleteProperty(peer, kind);
   return peer;

@@ -1,6 +1,7 @@
 /**
- * Queries all members for their versions. A host's status has the version too, but lists every peer, so the
- * statuses of all hosts grow with the square of the cluster. Only hosts up to 0.10.0 have to send theirs.
+ * Queries all members for their versions. A host's status has the version too, but lists every peer, so the total
+ * size of all statuses grows with the square of the cluster size. The status is requested only from hosts that run
+ * 0.10.0 or earlier, which lack the version query.
  */
 import type { HostVersion } from '../../../api/versions.ts';
 import { mapLimited } from '../../../lib/async/map-limited.ts';

@@ -74,7 +74,7 @@ function isInNamedNetwork({ networks }: HostLeases, ip: Ip): boolean {
   return networks?.list.some(({ range }) => cidrContains(range, ip)) === true;
 }
 
-/** This host's part of the network in which the address lies. */
+/** This host's slice of the named network that contains `ip`, or else this host's subnet in the family of `ip`. */
 export function ownPart({ dataPlane }: HostNetwork, { own }: HostLeases, ip: Ip): Cidr | null {
   const named = networkAt(dataPlane.networks.list, ip);
   return named === undefined ? own && subnetOf(own, ipFamily(ip)) : named.slice;
@@ -152,7 +152,8 @@ export async function viewOfPeer(
   // An older agent does not know that addresses of named networks concern it.
   if (result.error?.code === 'not-concerned' && networkAt(dataPlane.networks.list, query.dst))
     return { kind: 'old' };
-  // Without a leader this host may be the one that is cut off from the voters.
+  // Two learners have no session with each other. If there is no leader either, do not blame the peer: this host
+  // may be the one that is cut off from the voters.
   const target = replica?.state?.members.get(peer.nodeId)?.replicaId;
   const isApart = !result.error && replica && target !== undefined && firstHop(replica, target) === null;
   return { kind: isApart ? 'apart' : 'silent' };

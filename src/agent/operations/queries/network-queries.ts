@@ -76,7 +76,10 @@ function findingsOn(
   };
 }
 
-/** The state to report until this host's rules for a network reflect the Raft log up to `index`; then null. */
+/**
+ * The `pending` or `failed` state to report while this host's rules for a network do not reflect the Raft log up to
+ * `index`; null once they do.
+ */
 async function unappliedState(
   agent: AgentParts,
   id: string,

@@ -17,9 +17,12 @@ import type { HostNetwork } from '../../network/host-network.ts';
 import { probesPaths, waitTimeout } from './network-state.ts';
 
 const REPLY_POLL_MS = 50;
-/** The pause after an attempt, which has read the firewall and queried other hosts. */
+/** The pause between attempts, each of which reads the firewall and queries other hosts. */
 const RETRY_MS = 500;
-/** How long the search for the cause may last after the timeout. The control socket waits a little longer. */
+/**
+ * The time limit for reading the status once more after the timeout, to name the cause in the error. The control socket
+ * waits a little longer.
+ */
 const CAUSE_MS = 300;
 const NAMES_MAX = 5;
 
@@ -46,7 +49,7 @@ export async function waitUntilHealthy(host: AwaitedHost, signal: AbortSignal): 
       REPLY_POLL_MS,
     );
 
-    // The checks look at the paths in use, so they count only if those were verified before.
+    // The checks examine the paths in use, so their result counts only if the paths were verified first.
     const isKnown = await untilAborted(host.recheck(signal), signal);
     const current = await untilAborted(host.status(), signal);
     if (wasVerified && isKnown && current?.health === 'healthy' && isVerified()) return current;
@@ -93,7 +96,7 @@ function notHealthy(status: Status | undefined, unverified: readonly string[]): 
   return absent.length === 0 ? error : { ...error, fix: `${error.fix} ${drainAdvice(absent)}` };
 }
 
-/** The peers that may simply be switched off, unless the first error has another cause. */
+/** The peers that may simply be switched off. Empty if the first error points to another cause. */
 function absentPeers(problems: readonly Problem[], unverified: readonly string[]): readonly string[] {
   const errors = problems.filter(({ severity }) => severity === 'error');
   const [first] = errors;

@@ -61,7 +61,7 @@ export async function scrape(agent: RunningAgent): Promise<string> {
   });
 }
 
-/** The metrics of the host's network and of the process, and those of a Raft cluster's member if there are any. */
+/** The metrics of the host's network and of the process, plus the Raft member's metrics if `member` is given. */
 export async function scrapeNetwork(
   { dataPlane, system }: HostNetwork,
   agent: AgentState,

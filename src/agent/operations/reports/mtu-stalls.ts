@@ -27,7 +27,7 @@ export async function mtuStalls(agent: CoreParts): Promise<readonly Problem[]> {
     if (member === undefined || subnet === undefined || !apart.has(member.replicaId)) return [];
     const { kind = null, byKind = {} } = detailed.get(subnet) ?? {};
     const path = kind && byKind[kind];
-    // A path that is up has a reason only if it carries less than both interfaces allow.
+    // A path that is up has a `reason` only if its measured MTU is below what the interfaces of both hosts allow.
     if (path?.state !== 'proven' || path.reason === null || path.mtu === null) return [];
     const tunnel = kind === 'direct' ? null : tunnelOf(snapshot.config);
     return { member, pathMtu: path.mtu + (tunnel?.overhead(cidrFamily(subnet)) ?? 0) };

@@ -21,8 +21,8 @@ import { type AgentParts, requireExtra } from '../../extras/agent-parts.ts';
 import { listServices } from '../../extras/service-list.ts';
 
 /**
- * Lists everything that has a name, or all that holds `name`, in any project and network.
- * Targets on unreachable hosts are left out, or with `withUnreachable` listed last.
+ * Lists the containers, hosts and services that have a DNS name, or only those called `name`, in any project and
+ * network. Targets on unreachable hosts are left out, or with `withUnreachable` listed last.
  */
 export async function listNames(
   agent: AgentParts,

@@ -1,4 +1,4 @@
-/** The part of `status` and `routes` that the host's network knows by itself, wherever its leases come from. Only reads. */
+/** Builds the parts of `status` and `routes` that do not depend on where the leases come from. Changes nothing. */
 
 import type { RouteEntry } from '../../../api/answers.ts';
 import type { PathKind } from '../../../api/path-kinds.ts';
@@ -78,7 +78,10 @@ export function ownLeaseStatus({ dataPlane: { snapshot }, watcher }: HostNetwork
   return { subnet, ipv6Subnet, mtu: containerMtu(snapshot, linkMtu), expiresAt: null };
 }
 
-/** Briefly examines a few of these peers to which no path works, and this host's own rules if any path has failed. */
+/**
+ * Briefly diagnoses a few of the `peers` to which no path works. Also rechecks this host's own firewall rules if any
+ * path has failed.
+ */
 export async function examinePeers(
   network: HostNetwork,
   outages: RunningAgent['outages'],

@@ -107,7 +107,10 @@ function pathEnd(host: string, lease: Lease | null, family: Family): PathEnd {
     : { host, announced: publicIpv6, local: publicIpv6, behindNat };
 }
 
-/** The other hosts that accept connections. A voter does so even behind NAT, as on a cloud's floating address. */
+/**
+ * The hosts that could relay to `target`: the other active peers that accept inbound connections. A voter accepts them
+ * even behind NAT, as with a cloud's floating address.
+ */
 function relayCandidates(agent: Examiner, target: Lease): readonly RelayCandidate[] {
   const { dataPlane } = agent.network;
   const replica = agent.cluster?.connectedReplica ?? null;
@@ -139,7 +142,8 @@ async function collectEvidence(
   const probe = { src: cidrBase(own), dst: cidrBase(subnet), isTunnelled };
   const connection = await lookUpAddresses(cluster?.connectedReplica ?? null, lease, signal);
   const { agentResponds, peerAt } = connection;
-  // A connection through a forwarded port may still show the former address of the router.
+  // If the configured public IP is outdated, prefer the address at which members now see this host, because a
+  // connection through a forwarded port may still show the router's former address.
   const ownAt = cluster?.observedAddresses?.outdated?.seenAt ?? connection.ownAt;
   const [view, response] = await Promise.all([
     viewOfThisHost(network, snapshot, { ...probe, ...(ownAt && { seenAt: ownAt }) }, signal),

@@ -1,7 +1,7 @@
 /**
- * One echo request of `tsflannel ping`. It goes out from the first address of this host's lease, or from its gateway
- * in a named network, so it takes the path that
- * packets of containers take, and the answer names that path.
+ * Sends one echo request of `tsflannel ping`. Its source is the first address of this host's subnet, or this host's
+ * gateway address in a named network, so it takes the same path as the packets of containers. The result names that
+ * path.
  */
 
 import type { PingAnswer } from '../../../api/answers.ts';

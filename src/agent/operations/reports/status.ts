@@ -52,7 +52,7 @@ const LEARNER_GRACE_MS = 10_000;
 const EPHEMERAL_GRACE_MS = 25_000;
 
 export interface StatusScope {
-  /** Leaves out what takes a query to every voter: the failure tolerance, and the problems between voters. */
+  /** Omits the parts that require querying every voter: the failure tolerance, and the problems between voters. */
   readonly withoutVoting?: true;
 }
 
@@ -70,7 +70,9 @@ export async function examinedStatus(agent: RunningAgent, scope: StatusScope = {
   return buildStatus({ ...(await stateWith(agent, stalls)), voting });
 }
 
-/** The state with every error of `status`, for the metrics and the log. It queries no other agent. */
+/**
+ * The agent's state, including every error that `status` reports, for the metrics and the log. Queries no other agent.
+ */
 export async function currentState(agent: RunningAgent): Promise<AgentState> {
   return await stateWith(agent, await mtuStalls(agent));
 }

@@ -64,7 +64,8 @@ function surveyCluster(
   route: Route | null,
 ): Attempt {
   const { ip } = connection;
-  // Without a given sender, an address that the network's policy permits is used.
+  // Without `--from`, use the address of a local client that the network's policy permits, which the verdict
+  // supplies.
   const verdict = restrictionVerdict(host, connection);
   const from = verdict.kind === 'passes' ? verdict.from : connection.from;
   const { own } = leasesFor(agent.network, { ip, from });

@@ -49,7 +49,7 @@ export function hostAccessCommand(agent: CoreParts, network: NamedNetwork): stri
   const { options } = agent.network;
   const { hostAccess = [], name } = network;
   if (hostAccess === 'all' || hasHostAccess(network, nodeId)) return null;
-  // The option replaces the list, so the present members in it are repeated.
+  // `--host-access` replaces the whole list, so repeat the listed hosts that are still members.
   const others = hostAccess.flatMap((host) => replica?.state?.members.get(host)?.name ?? []);
   return `"tsflannel network update ${name} --host-access=${[...others, options.name].join(',')}"`;
 }

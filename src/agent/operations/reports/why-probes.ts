@@ -65,7 +65,7 @@ export async function probe(
   const droppedTest = source === null ? [] : await dropsOfTest(agent.network, source, attempt.connection);
   if (droppedTest.length === 0) return probed;
 
-  // A ping that may not have left says nothing about the address.
+  // Discard an unanswered ping: this host's own rules may have dropped it, so it says nothing about the address.
   return { ...probed, droppedTest, facts: { ...probed.facts, ping: ping?.answered ? ping : null } };
 }
 
@@ -166,7 +166,10 @@ function withResults(attempt: Attempt, results: Results | null): Attempt {
   return { ...attempt, facts: { ...attempt.facts, ...results }, isProbed: results !== null };
 }
 
-/** Probes from the host's address on the sender's network, which is routed and translated like the sender's. */
+/**
+ * Probes from the host's address on the sender's network, because packets from that address are routed and translated
+ * like the sender's.
+ */
 async function probeForwarding(
   system: System,
   { addresses }: HostState,
@@ -176,14 +179,15 @@ async function probeForwarding(
   const gateway = gatewayOn(addresses, route);
   if (gateway === null) return null;
   const results = await probeAsHost(system, gateway, target);
-  // The rules may permit only the port, so a reply to the host's ping says nothing about the sender's.
+  // A sender with limited egress may be allowed only the port, so a reply to the host's ping does not show that the
+  // sender's ping would pass.
   const isConfined = limitOn(topology, route.endpoint)?.network.egress === 'internet';
   const isMisleading = isConfined && results.ping?.answered === true;
   const needsPing = results.port === undefined || (!isMisleading && results.port.state !== 'open');
   return needsPing ? results : { ...results, ping: null };
 }
 
-/** The host's address on the network by which a route leaves the sender. */
+/** The host's own address on the network that contains the route's source address; null if it has none. */
 function gatewayOn(addresses: HostState['addresses'], { source }: Route): Ip | null {
   return addresses.find(({ ip, prefixLength }) => cidrContains(cidrOf(ip, prefixLength), source))?.ip ?? null;
 }
@@ -255,8 +259,8 @@ async function probeFromSlice(
 }
 
 /**
- * How this host and the peer treat the packets. Each is asked about the path by which the other sends, which may differ
- * by direction.
+ * How this host and the peer route and filter the packets. Each host evaluates them as arriving over the path (tunnel
+ * or direct) that the other host sends on, because the two directions may use different paths.
  */
 async function viewsOfBoth(inquiry: Inquiry, peer: Lease): Promise<Pick<WhyObservations, 'here' | 'there'>> {
   const { agent, snapshot, own, ip, from, port, signal } = inquiry;

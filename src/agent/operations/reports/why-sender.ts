@@ -100,8 +100,8 @@ async function inspectNeighbours(
 }
 
 /**
- * Reads a file of a container; null if that fails. Tries `onHost` first, the file that is mounted at `path`, and then
- * the runtime, because an agent in a container does not see that file.
+ * Reads a file of a container; null if that fails. Tries `onHost` first, the host file that is mounted at `path`. Falls
+ * back to the runtime's API, because an agent that runs in a container cannot see the host file.
  */
 async function readFile(
   agent: LocalParts,

@@ -242,7 +242,10 @@ async function takeDockerOffLease(
   };
 }
 
-/** Whether there is a subnet.env that tsflannel wrote. After a return to flannel, flanneld writes the very same text. */
+/**
+ * Whether there is a subnet.env that tsflannel wrote. The text alone does not tell, because after a switch back to
+ * flannel, flanneld writes the same text.
+ */
 async function isOwnSubnetFile(system: System, path: string, copyPath: string): Promise<boolean> {
   if ((await isSpecialFile(path)) || (await readSubnetFile(path)) === undefined) return false;
   const copy = await readSubnetFile(copyPath);
@@ -341,7 +344,10 @@ async function hasDockerStarted(kernel: HostKernel): Promise<boolean> {
   return (await kernel.read()).links.some(({ name }) => name === 'docker0');
 }
 
-/** Keeps the filter that closes named networks at boot for as long as Docker or the cluster has one. Returns the texts for the user. */
+/**
+ * Keeps the boot filter that blocks named networks, for as long as Docker or the cluster has a named network. Returns
+ * the texts for the user.
+ */
 async function keepBridgeFilter(
   { environment, root }: System,
   kernel: HostKernel,

@@ -1,6 +1,7 @@
 /**
- * Warns that Docker will not start after the next boot. Its nftables backend needs IP forwarding, and never turns it on.
- * The advice is a drop-in that the user owns. Unlike a file in /etc/sysctl.d, it loads a filter before the host forwards.
+ * Warns that Docker will not start after the next boot without the agent: Docker's nftables backend needs IP
+ * forwarding, and never turns it on. The advice is a systemd drop-in for Docker that the user owns. Unlike a file in
+ * /etc/sysctl.d, the drop-in can load a filter against routing between LANs before it turns forwarding on.
  */
 import { dirname, join } from 'node:path';
 import { Records } from '../../../dataplane/firewall/drivers/records.ts';
@@ -36,8 +37,9 @@ const SYSCTL_DIRECTORY = '/etc/sysctl.d';
 const DOCKER_TIMEOUT_MS = 3_000;
 
 /**
- * Returns the notice; none unless Docker uses that backend and only the agent has turned forwarding on. It reads the
- * sysctls' original values from found.json, so it has to run before the firewall's removal clears them.
+ * Returns the warning with its advice; none unless Docker uses its nftables backend and only the agent has turned
+ * forwarding on. Reads the sysctls' original values from found.json, so it has to run before the firewall's removal
+ * clears them.
  */
 export async function forwardingNotices(
   system: System,
@@ -114,7 +116,7 @@ async function currentBackend(
   socket: EngineSocket,
 ): Promise<EngineInfo['firewallBackend']> {
   try {
-    // A connection would make systemd start a stopped Docker.
+    // Connect only to a running Docker: socket activation would start a stopped one.
     if (await isEngineRunning(socket)) {
       using client = await EngineClient.connect(socket.path, deadline(DOCKER_TIMEOUT_MS));
       return (await readEngineInfo(client)).firewallBackend;
@@ -139,7 +141,7 @@ function lanFilter(families: readonly Family[], lans: HostInterfaces['links']): 
   const table = `${families.length > 1 ? 'inet' : families.map((f) => FAMILY_WORDS[f].ip).join('')} ${TABLE}`;
   const between = (names: readonly string[]): string => `iifname ${anyOf(names)} oifname ${anyOf(names)}`;
   const rules = [
-    // With br_netfilter, frames between the ports of one bridge pass this hook too.
+    // Accept traffic within each bridge: with br_netfilter, frames between its ports pass this hook too.
     ...lans.filter(({ kind }) => kind === 'bridge').map(({ name }) => `${between([name])} accept;`),
     `${between(lans.map(({ name }) => name))} drop;`,
   ];

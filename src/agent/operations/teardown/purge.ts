@@ -28,7 +28,7 @@ export async function purgeDataDirectory(dataDir: string, wasUsed: boolean): Pro
   }
   // The identity is deleted last, so that an interrupted purge can be repeated.
   const left = await removeEntries(dataDir, (name) => name === IDENTITY_FILE || name === LOCK_FILE);
-  // An unused directory held only the lock of this very command.
+  // Do not report an unused directory as removed, because it held only this command's own lock file.
   if (left.length === 0) return { removed: wasUsed ? [dataDir] : [], stays: [] };
   return {
     removed: wasUsed ? [`tsflannel's files in ${dataDir}`] : [],

@@ -15,16 +15,22 @@ import type { Runtime } from '../../../runtime/runtime.ts';
 import { foundFile } from '../../network/resources.ts';
 
 export interface RemovalSteps {
-  /** The quoted commands that remove a filter, and its boot drop-ins as far as they exist by now. */
+  /** The quoted commands that remove a filter and those of its boot drop-ins that exist at the time of the call. */
   ingressFilter(): string;
   bridgeFilter(): string;
-  /** A sentence on how forwarding and its rules end. */
+  /** A sentence that tells the user when IP forwarding is turned off and its firewall rules are removed. */
   readonly forwarding: string;
-  /** A sentence for a filter that stays because Docker has not started. `commands` are those for that filter. */
+  /**
+   * The advice for a filter that is kept because Docker has not started and its networks are unknown. `commands`
+   * remove that filter.
+   */
   unknownNetworks(commands: string): string;
 }
 
-/** `isTrusted` is true on a member of a cluster with named networks, which keeps the bridge filter until it leaves. */
+/**
+ * The removal steps that use tsflannel's own commands. `isTrusted` is true on a member of a cluster with named
+ * networks; such a host keeps the bridge filter until it leaves.
+ */
 export function programSteps(isTrusted: boolean): RemovalSteps {
   return {
     ingressFilter: () => '"tsflannel down"',
