@@ -227,7 +227,7 @@ export const createdToken = looseObject({
   ...tokenFields,
   token: string,
   joinCommand: string,
-  /** The present and possible voters that are not known to honour `binding`; left out if there are none. */
+  /** The current and potential voters that may be too old to enforce `binding`; left out if there are none. */
   olderVoters: optional(array(string)),
 });
 export type CreatedToken = ReturnType<typeof createdToken>;
@@ -259,7 +259,7 @@ export const drainChange = looseObject({
   withdrawn: array(string),
   /** The host's containers that still get new connections, because they have no usable replica. */
   remaining: array(string),
-  /** Whether the host votes, and the reachable voters that are not drained are no majority. */
+  /** Whether the host is a voter, and the reachable voters that are not drained fall short of a majority. */
   neededForQuorum: boolean,
   ...drainFields,
 });

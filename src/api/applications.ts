@@ -193,14 +193,17 @@ const connection = looseObject({
   port: nullable(number),
   /** The port of the server's host to which the client connected; null unless the server's port is published. */
   publishedPort: nullable(number),
-  /** The service to whose address the client connected. The server is the replica, or without one the service itself. */
+  /**
+   * The service to whose address the client connected. `server` is then the replica, or the service itself if the
+   * connection has no replica.
+   */
   service: optional(string),
   outcome: oneOf(...OUTCOMES),
   /** The number of connections; for `dropped`, of packets; for `unresolved`, of queries. */
   count: number,
   /** The seconds since the last failed attempt; null for `established`. */
   ageSeconds: nullable(number),
-  /** The name that did not resolve. The server is the container that should have it, and has no address. */
+  /** The name that did not resolve. `server` is then the container that should have the name, without an address. */
   lookup: optional(string),
   /** Why the attempts fail, if the state of the server tells. */
   cause: optional(conclusion),
@@ -229,7 +232,7 @@ export const denial = openObject({
   port: nullable(port),
   packets: integer(0),
   ageSeconds: integer(0),
-  /** The server's allow-from list, and the entry that it lacks; null if no entry would help. */
+  /** The server's allow-from list. `missingEntry` is the entry that it lacks, or null if no entry would help. */
   entries: list(entry, ALLOW_ENTRIES_MAX),
   missingEntry: nullable(entry),
   /** The server that had the address `to` before, and that the client seems to mean. */

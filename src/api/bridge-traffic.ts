@@ -1,6 +1,7 @@
 /**
- * What `connections` and the web UI say where conntrack misses the traffic within a bridge. A host reports only the fact, so
- * that no other member can choose the commands that are shown. Pure.
+ * The notice that `connections` and the web UI show for a host whose conntrack misses the traffic within a bridge.
+ * The host reports only that fact and no text, so that another member cannot choose the commands that are shown.
+ * Pure.
  */
 import { groupBy } from '../lib/collections/group-by.ts';
 import type { ApplicationHost, Applications, Container } from './applications.ts';

@@ -27,7 +27,9 @@ export function isWayOut({ kind }: Bypass): boolean {
   return kind === 'lan' || kind === 'host';
 }
 
-/** The hosts whose findings are missing or cut, and that may have containers on the network. */
+/**
+ * The hosts that may have containers on the network, and whose bypasses or name clashes are unreported or truncated.
+ */
 export function uncheckedHosts(hosts: readonly NetworkHost[]): readonly string[] {
   const isWhole = (findings?: readonly object[]): boolean =>
     findings !== undefined && findings.length < FINDINGS_MAX;

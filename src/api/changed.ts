@@ -1,4 +1,4 @@
-/** The field by which a command that sets something tells a script whether there was anything to do. */
+/** The `changed` field in the result of a command, which tells scripts whether the command changed anything. */
 import { boolean, looseObject, optional, type Parsed, type Parser } from '../lib/text/strict-json.ts';
 
 /** Whether the command has changed anything. Agents up to 0.4.0 leave the field out. */

@@ -1,6 +1,6 @@
 /**
- * The command line's end of the control socket: one connection for each call. Every failure is a TsflannelError: exit 5
- * if no agent listens, 8 if none answers in time. A refusal of the agent is passed on unchanged.
+ * The command line's end of the control socket: one connection for each call. Every failure is a TsflannelError: exit
+ * 5 if no agent listens, 8 if the agent does not respond in time. An error from the agent is passed on unchanged.
  */
 
 import { request as httpRequest, type IncomingMessage } from 'node:http';

@@ -1,6 +1,6 @@
 /**
- * How `connections` and the web UI read a connection. Separate from applications.ts, so that the browser's bundle
- * includes no parsers. Pure.
+ * Helpers with which the `connections` command and the web UI classify and label a connection. Separate from
+ * applications.ts, so that the browser's bundle includes no parsers. Pure.
  */
 
 import type { Ip } from '../lib/net/ip.ts';
@@ -8,8 +8,8 @@ import type { Connection, ConnectionEnd, Container } from './applications.ts';
 import type { ServiceEntry } from './networks.ts';
 
 /**
- * Whether the connection counts as failing. UDP without a reply is a failure only if it has a cause: metrics
- * and logs are often sent that way.
+ * Whether the connection counts as failing. UDP without a reply counts only if a `cause` was found, because metrics
+ * and logs are often sent as one-way UDP.
  */
 export function isFailing({
   protocol,
@@ -40,7 +40,7 @@ export function endName({ name, address }: ConnectionEnd): string {
   return name ?? address ?? 'other addresses';
 }
 
-/** Whether a replica gets new connections from the host that has listed it, for a table. */
+/** The table cell that says whether a replica gets new connections from the host that reported it. */
 export function newConnectionsText({ active, standby }: ServiceEntry['replicas'][number]): string {
   if (active) return 'yes';
   return standby ? 'no (standby)' : 'no';

@@ -82,7 +82,8 @@ export function egressCause(
 export function suggestLabels(denials: readonly Denial[]): readonly Suggestion[] {
   const fixable = denials.filter(({ missingEntry }) => missingEntry !== null);
   const suggestions = [...groupBy(fixable, ({ server }) => server)].map(([server, all]): Suggestion => {
-    // Any permission includes ping, so a ping must not open all ports where one port is enough.
+    // Skip a denied ping if the same client also needs a port: any entry permits ping, and the ping's own entry would
+    // open all ports.
     const isCovered = ({ port, client }: Denial): boolean =>
       port === null && all.some((other) => other.client === client && other.port !== null);
     const needed = all.filter((denial) => !isCovered(denial));

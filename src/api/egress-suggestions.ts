@@ -1,4 +1,4 @@
-/** The lists for `--allow-to` that would end the denials of `--egress`. Pure. */
+/** Suggests `--allow-to` lists that would allow the traffic that `--egress` has denied. Pure. */
 
 import { groupBy } from '../lib/collections/group-by.ts';
 import { cidrContains, toCidr } from '../lib/net/cidr.ts';
@@ -28,7 +28,7 @@ export function suggestExceptions(
   });
 }
 
-/** Why the entry that these denials lack should not be added without a second thought; null if it may. */
+/** Why it is risky or useless to add the `--allow-to` entry that these denials lack; null if there is no objection. */
 export function objectionTo(denials: readonly [EgressDenial, ...EgressDenial[]]): string | null {
   const [{ to, missingEntry }] = denials;
   // The SDKs of clouds try the metadata service by default, also in applications that do not need it.

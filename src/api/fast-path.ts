@@ -7,7 +7,10 @@ export const fastPathStatus = looseObject({
   ordinaryPackets: number,
   /** The uplinks and the containers' veths that the fast path serves. */
   interfaces: array(string),
-  /** The interfaces that it leaves alone, such as those that shape traffic. A bridge stands for all its containers. */
+  /**
+   * The interfaces that the fast path skips, such as those that shape traffic. If a bridge is listed, all its
+   * containers are skipped.
+   */
   skipped: array(looseObject({ name: string, reason: string })),
 });
 export type FastPathStatus = ReturnType<typeof fastPathStatus>;

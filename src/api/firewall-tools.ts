@@ -7,7 +7,7 @@ const REASONS = new Map([
   ['table', "iptables' table filter has native nftables rules"],
 ]);
 
-/** Says why the host does not use iptables, given what it `lacks`. A newer agent may name an unknown lack. */
+/** Says why the host does not use iptables, given what it `lacks`. A newer agent may send an unknown value. */
 export function whyWithoutIptables(lacks: string): string {
   return REASONS.get(lacks) ?? 'iptables cannot be used';
 }

@@ -10,8 +10,8 @@ export type LocalKind = Parsed<typeof localKind>;
 
 export const flow = openObject({
   /**
-   * The addresses of the ends: the client's before NAT, the server's after it. Null for external ends that were
-   * combined.
+   * The client's address before NAT, and the server's after NAT. Null stands for many external addresses whose flows
+   * were combined into one.
    */
   client: nullable(ip),
   server: nullable(ip),

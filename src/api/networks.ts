@@ -28,7 +28,7 @@ const networkFields = { id: string, name: string, subnet: cidr, internal: boolea
 export const networkOptions = {
   /** The names of the hosts with host access, or `all`. */
   hostAccess: optional(either<'all' | readonly string[]>(oneOf('all'), array(string))),
-  /** The prefixes of the shared labels. */
+  /** The prefixes of the container labels that every host's discovery socket shows (`--share-labels`). */
   shareLabels: optional(array(string)),
   ...RESTRICTIONS,
 };
@@ -83,8 +83,8 @@ export const serviceEntry = looseObject({
   address: ip,
   project: nullable(string),
   /**
-   * The running containers, by their first DNS name. `active`: this host sends the container new connections.
-   * `standby`: it would, but prefers local replicas.
+   * The running containers, by their first DNS name. `active`: this host sends new connections to the container.
+   * `standby`: the container could take them, but this host prefers its local replicas.
    */
   replicas: array(
     looseObject({ node, name: string, address: ip, active: boolean, standby: optional(boolean) }),
@@ -102,8 +102,9 @@ const reported = (value: unknown): string => printable(string(value).slice(0, 51
 const bypass = openObject({
   container: reported,
   /**
-   * How the container gets past them. Despite `--egress internet` it reaches the `lan`, or only its `host`.
-   * Despite the policy it accepts everybody on another `network`, or on a `published-port`.
+   * The kind of bypass. `lan`, `host`: despite `--egress internet`, the container reaches the LAN, or only its host.
+   * `network`, `published-port`: despite the policy, it accepts every client on another network, or on a published
+   * port.
    */
   kind: oneOf('lan', 'host', 'network', 'published-port'),
   /** The network through which it does so; null for a published port. */
@@ -114,7 +115,7 @@ export type Bypass = Parsed<typeof bypass>;
 /** A container in a name clash. `identity` is `PROJECT/SERVICE` or `/CONTAINER`. */
 const party = openObject({ container: reported, identity: reported });
 
-/** A name that leads `client` to `server` on a network, although it probably means `intended`. */
+/** A DNS name that resolves to `server` for `client`, although the client probably means `intended`. */
 const nameClash = openObject({
   name: reported,
   client: party,
@@ -132,7 +133,10 @@ const projectNames = list(canonical('project', projectEntry), FINDINGS_MAX);
 export const findingFields = {
   bypasses: optional(list(bypass, FINDINGS_MAX)),
   nameClashes: optional(list(nameClash, FINDINGS_MAX)),
-  /** The Compose projects there that the network's options name, and those that `--egress-projects` lacks. */
+  /**
+   * Compose projects on that host. `present`: the running projects that the network's options name. `unlisted`: the
+   * projects on the network that are missing from `--egress-projects`.
+   */
   projects: optional(openObject({ present: projectNames, unlisted: projectNames })),
 };
 

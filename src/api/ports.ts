@@ -29,14 +29,14 @@ const VERDICT = {
    * host, and so cannot tell.
    */
   state: oneOf('served', 'unserved', 'kept', 'unknown', 'target'),
-  /** Sentences on what is amiss, and on what to do. Empty if nothing is. */
+  /** `reason` says what is wrong, and `fix` what to do. Both are empty if nothing is wrong. */
   reason: string,
   fix: string,
   /** The target hosts. An active one gets this host's new connections. */
   targets: array(looseObject({ name: string, state: targetState, active: boolean })),
 };
 
-/** A port as one of its entries or targets sees it. `port` is written as for `port add`: `2222:22/tcp`. */
+/** A port as one of its entry or target hosts sees it. `port` is written as for `port add`: `2222:22/tcp`. */
 export const portStatus = looseObject({ port: string, ...VERDICT });
 export type PortStatus = Parsed<typeof portStatus>;
 export type PortVerdict = Omit<PortStatus, 'port'>;
@@ -64,8 +64,8 @@ export const portExamination = looseObject({
   status: portStatus,
   connection: portConnection,
   /**
-   * The connections to single target hosts. Left out by agents up to 0.5.0. A target host that gets all
-   * connections is tested by `connection`.
+   * The results of direct test connections to the target hosts. Left out by agents up to 0.5.0. A target host that gets
+   * all of the port's traffic is not listed, because `connection` already tests it.
    */
   targetConnections: optional(array(targetConnection)),
 });

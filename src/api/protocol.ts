@@ -80,7 +80,7 @@ export const METHODS = {
   members: { params: none, answer: localRead(array(answers.member)) },
   leases: { params: none, answer: localRead(array(answers.leaseEntry)) },
   routes: { params: none, answer: array(answers.routeEntry) },
-  /** Lists the holders of a name in all projects; null lists all names. */
+  /** Lists the containers, hosts and services with the DNS name `name`, in all projects. A null `name` lists all. */
   names: {
     params: looseObject({ name: nullable(string), withUnreachable: optional(boolean) }),
     answer: array(answers.nameEntry),
@@ -118,8 +118,8 @@ export const METHODS = {
     answer: localRead(array(answers.leasePeriodEntry)),
   },
   /**
-   * Creates a network. A null `subnet` takes a free range from the pool, and `ifNeeded` accepts an equal
-   * network. Responds when the responding hosts have the network.
+   * Creates a network. A null `subnet` takes a free range from the pool. With `ifNeeded`, an existing network with
+   * the same name and settings is not an error. Returns once all reachable hosts have the network.
    */
   networkCreate: {
     params: looseObject({
@@ -131,7 +131,7 @@ export const METHODS = {
     }),
     answer: withChanged(networkDetails),
   },
-  /** Changes the options that are given. Responds when the responding hosts have applied them. */
+  /** Changes the given options of a network. Returns once all reachable hosts have applied them. */
   networkUpdate: {
     params: looseObject({ network: string, yes: optional(boolean), ...networkOptions }),
     answer: withChanged(networkDetails),
@@ -153,7 +153,7 @@ export const METHODS = {
   serviceRemove: { params: looseObject({ service: string, yes: boolean }), answer: serviceEntry },
   /** Returns when the agent knows the containers that have started, on its own host or on all. Waits up to 3 s. */
   catchUp: { params: looseObject({ scope: oneOf('host', 'cluster') }), answer: none },
-  /** The other hosts whose last `spread` has placed one of these Compose services on them. */
+  /** The other hosts on which the last `spread` placed one of these Compose services. */
   placements: {
     params: looseObject({ project: string, services: array(string) }),
     answer: array(looseObject({ service: string, host: string })),

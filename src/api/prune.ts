@@ -17,14 +17,14 @@ const goneHost = looseObject({
   drained: optional(boolean),
   ephemeral: boolean,
   subnet: nullable(string),
-  /** How long no voter has had a session with the host, at least. */
+  /** A lower bound on the time since any voter had a session with the host. */
   downMs: number,
 });
 export type GoneHost = Parsed<typeof goneHost>;
 
 export const goneHosts = looseObject({
   hosts: array(goneHost),
-  /** The ports that have no entry host or no target host without all of these hosts. */
+  /** The forwarded ports that would have no entry host or no target host if all `hosts` were removed. */
   forwardedPorts: array(lastRole),
   /** The names of the voters that could not be asked. */
   missingVoters: array(string),

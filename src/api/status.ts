@@ -37,19 +37,19 @@ export const nodeRefFields = { id: string, name: string };
 export const nodeRef = looseObject(nodeRefFields);
 export type NodeRef = ReturnType<typeof nodeRef>;
 
-/** The facts of a problem by which it is merged with others, and by which commands decide. Read them with `traitsOf`. */
+/** Machine-readable facts of a problem, used to merge problems and to steer commands. Read them with `traitsOf`. */
 const traits = looseObject({
   /** Which of its causes the problem has, such as `host-down` for `peer-down`. */
   cause: optional(string),
   /** The two hosts between which the problem exists. Neither need be the one that reports it. */
   hosts: optional(array(string)),
-  /** The UDP ports between hosts that are blocked. For `peer-down`, only if this host's advice opens them. */
+  /** The UDP ports that are blocked between hosts. For `peer-down`, set only if `fix` says to open them. */
   udpPorts: optional(array(integer(0))),
   /** The purposes of the outgoing packets that this host's firewall drops, such as `probes`. */
   purposes: optional(array(string)),
   /** What a firewall tool's failure has broken. Unlike the tool's message, it stays the same between attempts. */
   effect: optional(string),
-  /** The host on which the advice is to run `recover`, now or if another host is lost. */
+  /** The host on which `fix` says to run `recover`, either now or if another host is lost. */
   recoverOn: optional(looseObject({ host: string, isLearner: boolean })),
   /** For `history-diverged`: whether the two states were compared, and whether this host applies no more changes. */
   isCompared: optional(boolean),
@@ -73,7 +73,7 @@ const problemFields = looseObject({
    * without compose.spread.yaml can cause.
    */
   containers: optional(array(string)),
-  /** The facts for programs. Absent if no decision needs more than the code, and from agents up to 1.2.0. */
+  /** Machine-readable facts. Absent if `code` is all that a program needs, or if the agent is 1.2.0 or older. */
   traits: optional(traits),
   /** The code of another problem in the same list that causes this one. Only JSON output shows such a problem. */
   explainedBy: optional(string),

@@ -53,7 +53,7 @@ const bridgeFault = openObject({
 });
 export type BridgeFault = ReturnType<typeof bridgeFault>;
 
-/** Stands for `ip` in a request if only the sender's host can know the address of the name. */
+/** The placeholder for `ip` in a request for a name that only the sender's host can resolve. */
 export const NO_ADDRESS: Ip = toIp('0.0.0.0');
 
 /** The request. Older agents ignore the fields after `port`. */
@@ -145,7 +145,7 @@ export const hostView = openObject({
   tunnel: nullable(ruling),
   /** Whether that verdict is about incoming or outgoing packets. */
   tunnelDirection: optional(oneOf('in', 'out')),
-  /** True if the tunnel works to a host behind another NAT router than that of the examined peer. */
+  /** True if this host has a working tunnel to some host behind NAT whose public IP is not the examined peer's. */
   isReachedThroughNat: optional(boolean),
   /** True if the host sends and receives agent probes on the path, so that it replies even if it drops pings. */
   hasAgentProbes: optional(boolean),
@@ -215,11 +215,11 @@ const lookup = looseObject({
   addresses: list(ip, LOOKUP_ADDRESSES_MAX),
   /** Set if the addresses are from the sender's /etc/hosts. */
   isFromHostsFile: optional(boolean),
-  /** The container to which the runtime would resolve the name, if /etc/hosts leads elsewhere. */
+  /** The container to which the runtime's DNS would resolve the name, if /etc/hosts overrides that address. */
   hiddenNeighbour: optional(name),
-  /** Set if the runtime knows the name, but the sender's resolv.conf leads the query past it. */
+  /** Set if the runtime's DNS knows the name, but the sender's resolv.conf bypasses that server. */
   skipsRuntime: optional(boolean),
-  /** Set if the name is left to the cluster's DNS, which is off on the sender's host. */
+  /** Set if the name needs the cluster's DNS, which is off on the sender's host. */
   isDnsOff: optional(boolean),
   /** Set if some C libraries give up or wait at a search domain, before they try the name itself. */
   searchFault: optional(looseObject({ domain: name, cause: oneOf(...SEARCH_FAULT_CAUSES) })),

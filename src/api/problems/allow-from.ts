@@ -1,4 +1,7 @@
-/** The problem of a network's `--allow-from` list, which `network update` also shows before it enforces one. */
+/**
+ * The problem of `--allow-from` entries that match no running container. `network update` also shows it before it
+ * enforces a network's list.
+ */
 import { ALLOW_FROM_LABEL } from '../../config/domain.ts';
 import { defineForRaft, list } from './definition.ts';
 

@@ -31,7 +31,10 @@ export function brokenBridgeCause({ host, side }: Place, fault: BridgeFault): Co
   return cause(`no-bridge-${side}`, text, bridgeRepair(fault, host));
 }
 
-/** The conclusion for two containers on a broken bridge. They need no gateway, but the host's probes do. */
+/**
+ * The inconclusive result for two containers on the same broken bridge. They need no gateway to reach each other, but
+ * the host's probes need the bridge to test them.
+ */
 export function brokenBridgeInconclusive(host: string, fault: BridgeFault): Conclusion {
   const text = `The bridge ${fault.bridge} on ${host} ${bridgeState(fault)}, so connections between its containers cannot be tested.`;
   return unknown(text, bridgeRepair(fault, host));

@@ -124,8 +124,8 @@ export function textWithoutCount(found: Problem): string {
 }
 
 /**
- * The problem for an error that an operation has failed with, or would fail with. It takes only a whole error, so that a
- * new finding has to be declared in the catalogue.
+ * Converts the error that an operation has failed with, or would fail with, into a problem. It takes a UserError
+ * instead of a code and a text, so that any other new problem has to be declared in the catalogue.
  */
 export function problemFromError({ code, text, fix }: UserError): Problem {
   return { code, severity: 'error', text, fix } as Problem;

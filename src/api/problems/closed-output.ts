@@ -1,4 +1,4 @@
-/** The packets of this host itself that its firewall drops, and all advice to let them out. */
+/** The problem of a host firewall that drops the host's own outgoing packets, and all advice on how to allow them. */
 import { groupBy } from '../../lib/collections/group-by.ts';
 import { type Cidr, toCidr } from '../../lib/net/cidr.ts';
 import type { Family } from '../../lib/net/ip.ts';
@@ -19,11 +19,14 @@ export interface Accept {
   readonly mark?: string;
 }
 
-/** A rule or policy that drops outgoing packets, with the accept that they need. */
+/** A rule or policy that drops outgoing packets, with the accept rule that would let them out. */
 export interface OutgoingDrop {
   readonly rule: string;
   readonly place: RulePlace;
-  /** Which part of ufw drops them: its default policy, a rule of its command, or one in its files. Null without ufw. */
+  /**
+   * Which part of ufw drops the packets: its default policy, a rule added with the `ufw` command, or a rule in its
+   * files. Null without ufw.
+   */
   readonly ufw: 'default' | 'command' | 'file' | null;
   readonly accept: Accept;
 }
@@ -76,7 +79,7 @@ function closedText({ names, drops }: ClosedOutput): string {
   return `A firewall rule on this host (${drops[0]?.rule}) drops new outgoing packets to ${list(names)}: ${packets}.${effect}`;
 }
 
-/** The peers to which `problems` say that this host's firewall drops the packets of one purpose. */
+/** The peers to which this host's firewall drops the packets of `purpose`, according to `problems`. */
 export function peersWithDrops(problems: readonly Problem[], purpose: Purpose): readonly string[] {
   return problems.flatMap(({ traits, peers = [] }) => (traits?.purposes?.includes(purpose) ? peers : []));
 }
@@ -103,7 +106,7 @@ function acceptInWords({ to, protocol, sourcePort, port }: Accept): string {
   return `${packets}${from}${to === null ? '' : ` to ${to}`}${port === undefined ? '' : ` on port ${port}`}`;
 }
 
-/** The command of ufw for an accept; null if there is none, as for pings and marks. */
+/** The `ufw` command that allows the dropped packets; null if there is none, as for pings and marks. */
 function ufwCommand({ ufw, accept: { to, protocol, sourcePort, port } }: OutgoingDrop): string | null {
   if (ufw === null || ufw === 'file' || port === undefined) return null;
   const allow = ufw === 'command' ? 'prepend allow' : 'allow';

@@ -15,12 +15,15 @@ export interface Opening {
   readonly iface: string;
   /** The senders; null if their addresses are unknown or may change. */
   readonly from: Cidr | null;
-  /** Set if the senders use the container network, as for forwarded ports. Other senders then never need the ports. */
+  /**
+   * Set if the senders reach the ports through the container network, as for forwarded ports. The ports then need not
+   * be open to any other sender.
+   */
   readonly isTransit?: true;
   readonly ports: readonly Port[];
 }
 
-/** What drops the packets, as far as that decides how to open the ports. */
+/** The part of the firewall that drops the packets. Its kind decides how to open the ports. */
 export type Obstacle =
   /** A zone of firewalld. `sourceZones` select senders by address, and might apply to the hosts instead of `zone`. */
   | { readonly kind: 'firewalld'; readonly zone: string; readonly sourceZones: readonly string[] }

@@ -5,7 +5,7 @@ import { ALLOWED_SOURCES_EFFECT } from './allowed-sources.ts';
 import type { CauseCode } from './cause-codes.ts';
 import { describePeerFault, type PeerFault } from './peer-fault.ts';
 
-/** The sending host, or the one that holds the address. */
+/** `here` is the sending host, and `there` the host that holds the target address. */
 export type Side = 'here' | 'there';
 
 /** The host on which a fault was found. */

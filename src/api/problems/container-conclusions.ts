@@ -6,7 +6,10 @@ import { duration } from './cluster.ts';
 import { cause, unknown } from './conclusions.ts';
 import { commandWord } from './definition.ts';
 
-/** A container with repeated restarts is in a crash loop for this long after an exit. Docker waits up to a minute to restart it. */
+/**
+ * How long after its last exit a container with repeated restarts still counts as being in a crash loop. Docker waits
+ * up to a minute before a restart.
+ */
 const SETTLED_MS = 90_000;
 
 /** What is wrong with a container; null if nothing is, or if its state is not known. */

@@ -10,7 +10,7 @@ type Digit = 0 | 1 | 2 | 3 | 4 | 5 | 6 | 7 | 8 | 9;
 /** The code of a check of `doctor`, such as `D07`. A `P` stands for a precondition of `init` and `join`. */
 export type CheckCode = `${'D' | 'P'}${Digit}${Digit}`;
 
-/** What `doctor --fix` can do about a problem, with the words for the reference. */
+/** The repairs that `doctor --fix` can make, each with its description for the generated reference. */
 export const REPAIRS = {
   resync: 'asks the running agent to repair it',
   forwarding: "turns forwarding on where the cluster's packets arrive",
@@ -71,8 +71,9 @@ export function define<Facts, const Cause extends string = never>(
 }
 
 /**
- * Declares a problem that cannot occur with `--kube-subnet-mgr`, such as one of voters, DNS or Docker's networks. Only
- * such a problem may advise systemd's, a runtime's or a Raft cluster's commands without a variant for Kubernetes.
+ * Declares a problem that cannot occur with `--kube-subnet-mgr`, such as one about voters, DNS or Docker's networks.
+ * Only such a problem may suggest commands for systemd, a container runtime or a Raft cluster without giving a variant
+ * for Kubernetes.
  */
 export function defineForRaft<Facts, const Cause extends string = never>(
   definition: Definition<Facts, Cause, RuntimeTerms>,

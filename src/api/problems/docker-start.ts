@@ -126,8 +126,8 @@ function shownOption(option: string): string {
 }
 
 /**
- * A socket's path for a command that users paste as root, or a placeholder. The path comes from a process's
- * command line.
+ * A socket's path for use in a command that users paste as root. The path comes from a process's command line and is
+ * untrusted, so a placeholder replaces it if it is too long or has special characters.
  */
 function socketWord(path: string): string {
   return /^[\w./@-]{1,108}$/.test(path) ? path : '/PATH';

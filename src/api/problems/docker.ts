@@ -277,8 +277,8 @@ export const DOCKER_PROBLEMS = {
 };
 
 /**
- * The advice to restart Docker with this host's subnet. Null unless the containers have no network to move to,
- * and commands alone give docker0 the subnet.
+ * The advice to restart Docker with this host's subnet. It is given only if the containers have no network to move
+ * to, live restore is off, and docker0 can get the subnet without manual edits; otherwise null.
  */
 function restartFix(advice: Docker0Advice, runtime: RuntimeTerms): string | null {
   const { steps, choices, usableNetwork, move, hasLiveRestore } = advice;

@@ -9,7 +9,7 @@ export type Docker0Move =
   | { readonly kind: 'drop-in' }
   /** `file` is a drop-in that systemd reads after tsflannel's, and that overrides its options. */
   | { readonly kind: 'overridden'; readonly file: string }
-  /** The file sets another subnet; null if it is not known where Docker's options come from. */
+  /** `file` sets another subnet. It is null if the source of Docker's options is unknown. */
   | { readonly kind: 'options'; readonly file: string | null }
   /** Another bridge has this host's subnet, so docker0 needs one outside the container network. */
   | { readonly kind: 'elsewhere'; readonly bridge: string; readonly file: string | null };

@@ -14,9 +14,9 @@ import { OUTSIDE_HOSTS } from './restored-hosts.ts';
 import { lacksCause, traitsOf } from './traits.ts';
 
 /**
- * Sets `explainedBy` on each problem whose cause is among `all`. A problem about other hosts is explained only if
- * each of them has a cause about that host or about this one. A warning never explains an error, so a degraded host
- * always shows an error.
+ * Sets `explainedBy` on each problem whose cause is among `all`. A problem about peers is explained only by a cause
+ * that names no peers, or if each of its peers is named by some cause. A warning never explains an error, so a degraded
+ * host always shows an error.
  */
 export function markExplained(
   problems: readonly Problem[],
@@ -75,7 +75,7 @@ function errorsFirst(a: Problem, b: Problem): number {
   return Number(b.severity === 'error') - Number(a.severity === 'error');
 }
 
-/** Moves network faults before `no-quorum`. Where no host seems to be off, they are the likelier reason for it. */
+/** Moves network faults before `no-quorum`. If no host seems to be off, such faults are its likelier cause. */
 function networkFaultsBeforeQuorum(problems: readonly Problem[]): readonly Problem[] {
   const place = problems.findIndex(({ code }) => code === 'no-quorum');
   if (place < 0) return problems;
@@ -181,7 +181,7 @@ interface HostProblem {
   readonly problem: Problem;
 }
 
-/** Whether two hosts report the problem of each other. */
+/** Whether the problem is one that two hosts report about each other. */
 function isMutual({ code }: Problem): boolean {
   return code === 'history-diverged';
 }
@@ -192,8 +192,8 @@ function identityOf(problem: Problem): string {
 }
 
 /**
- * Merges the hosts' reports of a mutual problem: the one that knows most, plus a sentence for each other
- * halted host.
+ * Merges the hosts' reports of a mutual problem. Keeps one report, preferably from a host that has compared both
+ * states, and adds a sentence for each other halted host.
  */
 function mergeMutual(reports: readonly [HostProblem, ...HostProblem[]]): Problem {
   const best = reports.find(({ problem }) => traitsOf(problem).isCompared) ?? reports[0];
@@ -229,7 +229,9 @@ function mergeRepeated<P extends Problem>(problems: readonly P[], scopeOf: (prob
   });
 }
 
-/** The hosts that have the fault. For OUTSIDE_HOSTS that is the first of `peers`; the others are only affected. */
+/**
+ * The hosts that have the fault. For a code in OUTSIDE_HOSTS only the first peer has it; the rest are just affected.
+ */
 function subjectsOf({ code, peers = [] }: Problem): readonly string[] {
   return OUTSIDE_HOSTS.some((outside) => outside === code) ? peers.slice(0, 1) : peers;
 }

@@ -23,8 +23,8 @@ export interface BlockedForwarding {
   readonly ranges: readonly string[];
   readonly firewalld: FirewalldSteps | null;
   /**
-   * The rules of DOCKER-USER to reorder, if that lets the pods' traffic pass. An accept rule there would bypass the
-   * pods' network policies.
+   * The rules of DOCKER-USER to reorder, if that lets the pods' traffic pass. This replaces the usual advice to add an
+   * accept rule, which in DOCKER-USER would bypass the pods' network policies.
    */
   readonly detour?: BlockedDetour | null;
 }
@@ -265,7 +265,7 @@ export const FIREWALL_PROBLEMS = {
     explainedBy: ['no-nftables', 'firewall-tool-missing'],
     examples: [
       { reason: 'cannot create eBPF map tsfl_settings: EPERM.' as string | null },
-      // No reason from the kernel: the network is encrypted.
+      // A null reason means that the fast path is off because the network is encrypted.
       { reason: null },
     ],
     text: ({ reason }) =>

@@ -39,7 +39,7 @@ export interface ZoneSteps {
   readonly name: string;
   readonly isNew: boolean;
   readonly bridges: readonly string[];
-  /** The host's ports that pods reach through the default zone, and would lose. Each as `22/tcp`. */
+  /** The host's ports that pods reach through the default zone, and would lose in this zone. Each as `22/tcp`. */
   readonly ports: readonly string[];
 }
 
@@ -58,8 +58,8 @@ export type FirewalldSteps = DockerZoneSteps | RangeSteps;
 
 export interface Permit {
   /**
-   * An address that no packet is sent to, so that the forward-port rule changes no packet. The choice of address hints
-   * at the rule's purpose.
+   * The address for the forward-port rule. No packet is sent to it, so the rule changes no packet. The choice of
+   * address hints at the rule's purpose.
    */
   readonly unused: string;
   /** The ports to permit, each as `80/tcp`, `5000-5010/udp` or `PORT/tcp`. */
@@ -69,8 +69,8 @@ export interface Permit {
 }
 
 /**
- * The commands that permit the ports. firewalld can only permit a port number, through a forward-port rule of
- * its own.
+ * The commands that permit destination NAT for the ports in firewalld's strict mode. The only way is a firewalld
+ * forward-port rule, which permits its port number for every address and protocol.
  */
 export function permitAdvice({ unused, ports, isForHost }: Permit, terms: Terms = DOCKER_TERMS): string {
   const rules = ports.slice(0, RULES_MAX).map((each) => {
@@ -113,13 +113,16 @@ export function isFirewalldRule(rule: string): boolean {
   return rule.startsWith('nft inet firewalld:');
 }
 
-/** The sentence for changes that firewalld takes without a reload, which would remove the runtime's rules. */
+/**
+ * The advice to apply each change both now and permanently. That avoids a reload, which would remove the container
+ * runtime's rules.
+ */
 export function nowAndPermanently(calls: readonly string[]): string {
   const commands = calls.map((options) => `"firewall-cmd ${options}", "firewall-cmd --permanent ${options}"`);
   return `Run ${commands.join(', ')}.`;
 }
 
-/** The sentence that makes permanent changes and loads them. Each call is the options of one `firewall-cmd`. */
+/** The advice to make permanent changes and reload firewalld. Each call is the options of one `firewall-cmd`. */
 function changeAdvice(calls: readonly string[], terms: Terms): string {
   const commands = calls.map((options) => `"firewall-cmd --permanent ${options}"`).join(', ');
   // A reload removes the runtime's rules. Docker restores them by itself.

@@ -7,7 +7,7 @@ export interface OwnChanges {
   readonly name: string;
   /** The changes as a list in words, which may be empty; null if the hosts could not compare their states. */
   readonly items: string | null;
-  /** The tokens that are revoked there, and valid on the other host. */
+  /** The tokens that are revoked on the host `name`, but still valid on the other host. */
   readonly revoked: readonly string[];
 }
 
@@ -47,7 +47,7 @@ export const HISTORY_DIVERGED = defineForRaft({
     ...stepTraits(step),
   }),
   text: ({ own, other, isHalted }) => {
-    // Both hosts use the same words, so that a report on all hosts shows them once.
+    // Sort by name, so that both hosts produce the same text and a report on all hosts shows it only once.
     const [first, second] = own.name < other.name ? [own, other] : [other, own];
     return [
       `${first.name} and ${second.name} have committed different changes, as happens when a voter goes back to a backup or a VM snapshot.`,

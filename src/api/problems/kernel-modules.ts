@@ -2,7 +2,7 @@
 
 export const MODULES_PACKAGE = 'kernel-modules-extra';
 
-/** The advice if iptables drops replies, and lacks the kernel modules that a rule to accept only replies needs. */
+/** The advice when iptables drops replies and cannot match them in an accept rule, for lack of kernel modules. */
 export const INSTALL_MODULES = `iptables cannot recognise replies without its kernel modules. Install them (on RHEL 10, the package ${MODULES_PACKAGE}), and restart the agent.`;
 
 export const BRIDGE_MODULE_SOURCE = `If modprobe does not find the module, install the package that has it (on RHEL 10, ${MODULES_PACKAGE}).`;

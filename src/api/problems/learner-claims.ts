@@ -40,7 +40,7 @@ const CLAIMS = {
 
 export type ClaimKind = keyof typeof CLAIMS;
 
-/** The claims of a learner that may have changes which the voters have lost. */
+/** The kinds of claim which suggest that the learner has changes that the voters have lost. */
 export const CLAIMS_OF_CHANGES: readonly ClaimKind[] = ['rollback', 'history', 'removal'];
 
 /**

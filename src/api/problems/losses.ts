@@ -1,4 +1,4 @@
-/** The words for the changes that following some advice would discard. Pure. */
+/** Describes the changes that would be lost if the user followed a problem's recovery advice. Pure. */
 import { shortList } from '../../lib/errors.ts';
 import { list } from './definition.ts';
 
@@ -19,7 +19,7 @@ export interface Losses {
   readonly losses: readonly Loss[];
 }
 
-/** How many different reports, and how many items of each, a text names. */
+/** The most reports that a message lists, and the most items of each report. */
 export interface LossLimits {
   readonly reports: number;
   readonly items: number;
@@ -52,7 +52,7 @@ function sentencesOf({ hosts, items, revoked, removed }: Loss, kept: string, max
   const isOne = hosts.length === 1;
   const subject = `${isOne ? 'host' : 'the hosts'} ${list(hosts)}`;
   const revocations = revoked.map((id) => `the revocation of token ${id}`);
-  // Each kind has its own limit, so that many leases cannot hide a revocation.
+  // Items and revocations are truncated separately, so that a long list of leases cannot hide a revocation.
   const changes = [items, revocations].filter((kind) => kind.length > 0).map((kind) => shortList(kind, max));
 
   const keeping = `Keeping the state of ${kept}`;

@@ -45,7 +45,10 @@ export function outgoingUdpBlocked(fault: NatFaults['outgoing-udp-blocked']): { 
   };
 }
 
-/** The advice for a join address that is private. A cloud machine has only its private address on its interface. */
+/**
+ * The advice for a private join address. It mentions cloud machines because their public address is not on their
+ * interface.
+ */
 export function privateAddress(address: string): string {
   return `${address} is a private address. A host that connects over the internet must join with the public address instead (for a cloud machine, see the provider's console).`;
 }

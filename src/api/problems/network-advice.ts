@@ -20,7 +20,7 @@ export function serviceNetworkLines(
 }
 
 /**
- * The advice that adds a network which compose.yaml has already to one service. `kept` has the keys of the
+ * The advice that adds one service to a network that compose.yaml already declares. `kept` has the keys of the
  * service's present networks; null if they are not known.
  */
 export function serviceNetworkChange(service: string, key: string, kept: readonly string[] | null): string {

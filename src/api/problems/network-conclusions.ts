@@ -25,8 +25,9 @@ export const NETWORK_CAUSES = {
       'Put the two containers on a further network. For the commands, run this one again with their names.',
     ),
   /**
-   * A client with host networking lacks host access. `others` are the hosts that have access, which the command repeats
-   * because --host-access replaces the list. `name` is null for an address.
+   * The host of a client with host networking has no host access to `network`. `others` are the hosts that have
+   * access; the suggested command repeats them, because --host-access replaces the list. `name` is the DNS name to
+   * suggest, if any.
    */
   noHostAccess: (
     client: string,

@@ -49,14 +49,17 @@ interface Faults extends NatFaults {
     direction: 'in' | 'out';
     /** The address of the host at the other end; null if it may change. */
     other: Ip | null;
-    /** The closed ports, known only to the firewall's host. Empty if the port is open but the rule targets the tunnel. */
+    /**
+     * The ports that the firewall closes; null unless the diagnosis runs on `host`. Empty if the tunnel's port is open
+     * but the rule targets the tunnel.
+     */
     closed: readonly ClosedPorts[] | null;
-    /** The drops of the outgoing packets, which only its own host knows. */
+    /** The rules that drop the tunnel's outgoing packets. Set only if the diagnosis runs on `host`. */
     drops?: readonly OutgoingDrop[];
   };
   /** A local network of the container runtime has the peer's address. See covered-hosts.ts. */
   'address-covered': { host: string } & Description;
-  /** A rule drops the probes. With `isOutgoing` it drops those that this host sends, and no packets of containers. */
+  /** A rule drops the probes. With `isOutgoing`, it drops the probes that `host` sends, but no container traffic. */
   'probe-rule': { host: string; rule: string; isOutgoing?: true };
   /**
    * A host announces one address and is seen at another. `isLocal`: `seenAt` is on an interface of the host;
@@ -219,7 +222,7 @@ function wrongAddress({
   isLocal,
 }: FaultOf<'wrong-address'>): Description {
   const publicIp = `--public-ip${ipFamily(seenAt) === 6 ? 'v6' : ''} ${seenAt}`;
-  // The agent may have stored an earlier --public-ip, which stays in effect until it is replaced.
+  // Advise --public-ip here too, because the agent may have stored an earlier value, which applies until replaced.
   const withInterface = `"--iface ${seenAt} ${publicIp}"`;
   const withNat = `"--iface ${local} ${publicIp}"`;
   const restart = `Restart the agent on ${host} with`;
@@ -288,7 +291,7 @@ export interface MtuMismatch {
 }
 
 export function mtuTooLarge({ iface, linkMtu, pathMtu, to }: MtuMismatch): Description {
-  // Switches allow a few bytes more for VLAN tags, which an interface should not use.
+  // Advise 1500 if the path MTU is slightly higher, because switches allow those extra bytes for VLAN tags.
   const usable = pathMtu > 1_500 && pathMtu <= 1_522 ? 1_500 : pathMtu;
   return {
     text: `Interface ${iface} has MTU ${linkMtu}, but packets to ${to} that are longer than ${pathMtu} bytes are lost, which stalls connections between agents.`,

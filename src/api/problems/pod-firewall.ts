@@ -9,7 +9,7 @@ export interface BlockedPods {
   readonly rule: string;
   readonly place: RulePlace;
   readonly bridge: string;
-  /** The cluster's network, so that the advised rules outlast a change of the host's subnet. */
+  /** The cluster's network. The advised rules match it, so that they outlast a change of the host's subnet. */
   readonly range: Cidr;
   /** The interfaces that lead to the internet and to the other hosts. */
   readonly exits: readonly string[];

@@ -2,8 +2,8 @@
 import { defineForRaft, list } from './definition.ts';
 
 /**
- * The advice for a port without entry or target hosts. After `recover` or `snapshot restore`, they may only have to
- * join again.
+ * The advice for a port without entry or target hosts. After `recover` or `snapshot restore`, the port's former hosts
+ * may only have to join again.
  */
 export function otherHostsAdvice(port: string, mayRejoin: boolean): string {
   const name = `with "tsflannel port add ${port} --on HOST --to HOST", or remove the port with "tsflannel port rm ${port}".`;

@@ -1,4 +1,7 @@
-/** Problems that `doctor` finds before `init` or `join`. A code that those commands fail with means the same here. */
+/**
+ * Problems that `doctor` finds before `init` or `join`. If one shares its code with an error of those commands,
+ * both mean the same.
+ */
 
 import { define } from './definition.ts';
 

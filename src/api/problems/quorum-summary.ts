@@ -1,4 +1,7 @@
-/** The short words of `status` for a missing quorum. `doctor` and `--json` have the alternatives. Pure. */
+/**
+ * The short message that `status` prints for a missing quorum. `doctor` and `--json` list the alternative fixes.
+ * Pure.
+ */
 import { isPathUp, type Problem, type Status } from '../status.ts';
 import { list, plural } from './definition.ts';
 

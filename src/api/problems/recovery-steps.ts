@@ -1,4 +1,7 @@
-/** The words for the steps of cluster/recovery/recovery-plan.ts. Each begins with a command and its host. Pure. */
+/**
+ * The advice text for each step of cluster/recovery/recovery-plan.ts. Each begins with a command and the host to run
+ * it on. Pure.
+ */
 import type { Traits } from '../status.ts';
 import { commandWord } from './definition.ts';
 import { LEARNER_TAKES_OVER } from './recovery-advice.ts';
@@ -15,8 +18,8 @@ export type Step =
   /** The host has missed a recovery. */
   | { readonly kind: 'join'; readonly host: string; readonly voter: string }
   /**
-   * The host has missed so many CA replacements that only a token lets it verify the leader. `ifLost` is set
-   * if only learners say that there is a leader.
+   * The host has missed so many CA replacements that only a token lets it verify the leader. `ifLost` is the host to
+   * recover from if no voter is left; it is set if only learners report a leader.
    */
   | {
       readonly kind: 'join-with-new-ca';
@@ -26,11 +29,11 @@ export type Step =
     }
   | ({ readonly kind: 'recover' } & Survivor)
   /**
-   * The host may have the newest state, but has not responded. `ask`: it is behind NAT or at an unknown address, so the
-   * user has to check there. `ifLost` is null if no other host has a state.
+   * The host may have the newest state, but has not responded. With `ask`, it is behind NAT or at an unknown address,
+   * so the user has to check there. `ifLost` is the host to recover from instead; null if no other host has a state.
    */
   | { readonly kind: 'start' | 'ask'; readonly host: string; readonly ifLost: Survivor | null }
-  /** This host is a clone, which has its original's name, or is no longer a member. */
+  /** This host must be purged and join as a new one: it is a clone of another host, or no longer a member. */
   | { readonly kind: 'start-over' }
   /** Tokens are valid on `host` that were revoked on `next`, which then rejoins. */
   | {

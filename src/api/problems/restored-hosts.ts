@@ -12,7 +12,7 @@ export interface OutsideHost {
 
 export interface HostWithDiskFault extends OutsideHost {
   readonly isVoter: boolean;
-  /** What the step discards. */
+  /** The changes that the recovery step discards. */
   readonly losses?: Losses | null;
 }
 
@@ -59,8 +59,8 @@ export const RESTORED_HOST_PROBLEMS = {
     traits: ({ step }) => stepTraits(step),
     fix: ({ step }) => stepText(step),
   }),
-  // Not a cause of `no-quorum`: any host can present an unknown CA, which must not hide the advice for a missing
-  // quorum.
+  // Not declared as a cause of `no-quorum`: any host can present an unknown CA, and that must not hide the advice for a
+  // missing quorum.
   'ca-outdated': defineForRaft({
     title: 'Host has missed too many CA replacements',
     severity: 'error',

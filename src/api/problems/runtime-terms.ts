@@ -1,17 +1,23 @@
-/** The terms in which problems and errors give advice: those of a host's container runtime, or those of Kubernetes. */
+/**
+ * The platform-specific names and commands that advice in problems and errors uses, for a container runtime or for
+ * Kubernetes.
+ */
 
 /** The names, commands and files by which a message refers to the container runtime of a host. */
 export interface RuntimeTerms {
   readonly name: 'Docker' | 'Podman';
   /** The runtime's command-line program. */
   readonly cli: 'docker' | 'podman';
-  /** The systemd unit of its API, and the one that has its log. */
+  /** The systemd unit that serves the runtime's API. `logUnit` is the unit that has the runtime's log. */
   readonly unit: string;
   readonly logUnit: string;
-  /** The command that starts it now and at every boot. */
+  /** The command that starts the runtime's API now and at every boot. */
   readonly enable: string;
   readonly configFile: string;
-  /** For problems that only Docker has: the command that restarts it, and where the options for docker0 come from. */
+  /**
+   * The command that restarts the runtime. `bridgeOptions` says where the options for docker0 come from. Both are for
+   * problems that only Docker has.
+   */
   readonly restart: string;
   readonly bridgeOptions: string;
 }

@@ -24,7 +24,7 @@ export function searchFaultText({ domain, cause }: SearchFault): string {
   }
 }
 
-/** The advice for a search fault. `containers` is a name, or words that stand for several. */
+/** The advice for a search fault. `containers` is one container's name, or a phrase that refers to several. */
 export function searchFaultFix(containers: string): string {
   return `Recreate ${containers} with --dns-search=. (dns_search: . in Compose), or use names that end in .${DOMAIN}.`;
 }

@@ -61,7 +61,10 @@ export const SENDER_INCONCLUSIVE = {
       `${name} has no IPv${tested} address, and a name is tested with only one family.`,
       'Give its address.',
     ),
-  /** The client's DNS queries bypass tsflannel: they go to `server`, or without one perhaps through a VPN. */
+  /**
+   * The client's DNS queries bypass tsflannel and go to `server`. If `server` is undefined, they may go through a
+   * VPN.
+   */
   ownResolver: (client: string, name: string, server: string | undefined): Conclusion =>
     unknown(
       server === undefined

@@ -105,7 +105,10 @@ const OMISSION_CAUSES = {
 } as const;
 type OmissionCause = keyof typeof OMISSION_CAUSES;
 
-/** The host whose containers have, or had, the most service addresses. Its list of names may be cut short. */
+/**
+ * The host whose containers have, or had, the most service addresses. `count` is a lower bound, because the host's list
+ * of names may be truncated.
+ */
 export interface AddressHolder {
   readonly name: string;
   readonly count: number;
@@ -117,7 +120,7 @@ function holderText(holder: AddressHolder | null): string {
 
 export interface SplitData {
   readonly services: readonly string[];
-  /** Whether two copies are seen running, against the placement of `spread`. */
+  /** Whether two copies are seen running, contrary to the placement by `spread`. */
   readonly runsTwice: boolean;
   /** This host's containers from the start that created the second copy. */
   readonly containers: readonly string[];
@@ -334,7 +337,7 @@ export const SERVICE_PROBLEMS = {
   }),
 };
 
-/** The start of a user's text, safe for a terminal. */
+/** Quotes the first 80 characters of a user's text, made safe for a terminal. */
 function quoted(text: string): string {
   const shown = printable(text.slice(0, 80));
   return shown.includes('"') ? `'${shown}'` : `"${shown}"`;

@@ -10,7 +10,7 @@ export function traitsOf(problem: Problem): Traits {
   return problem.traits ?? traitsInOlderText(problem);
 }
 
-/** Whether the problem of an unreachable host says no more than that the host is not responding. */
+/** Whether a problem about an unreachable host says only that the host is not responding, without a specific cause. */
 export function lacksCause(problem: Problem): boolean {
   const { cause } = traitsOf(problem);
   return cause === 'host-down' || cause === 'unexamined';

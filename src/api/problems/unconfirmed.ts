@@ -1,4 +1,7 @@
-/** How `status`, `why` and `connections` word drops between hosts that cannot exchange container lists. Pure. */
+/**
+ * The messages of `status`, `why` and `connections` for packets that are dropped because two hosts cannot exchange
+ * container lists. Pure.
+ */
 
 export const LIST_EXCHANGE_FIX: string =
   'Start the agent there and that of a voter, or upgrade it. Without a voter, both firewalls must accept ' +
