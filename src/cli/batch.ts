@@ -8,12 +8,15 @@ interface Batch<Result> {
   readonly isIgnored?: (error: UserError) => boolean;
 }
 
-/** The exit codes of errors that concern one argument. Others, such as a missing quorum, would only repeat. */
+/**
+ * The exit codes of errors that concern only one argument. Any other error, such as a missing quorum, ends the batch,
+ * because it would repeat for each argument.
+ */
 const PER_ARGUMENT: readonly ExitCode[] = [EXIT.failed, EXIT.conflict, EXIT.unsafe];
 
 /**
- * Calls `batch.call` for each argument, and continues after an error as Docker does. The exit code is that of the first
- * error. If any argument succeeded, the JSON document lists those, and the errors go to standard error.
+ * Calls `batch.call` for each argument, and continues after an error as Docker does. The exit code is that of the
+ * first error. If any call succeeded, the JSON document lists the results, and the errors go to standard error.
  */
 export async function forEach<Result>(
   context: Context,

@@ -10,7 +10,10 @@ export interface DesktopUser {
   readonly environment: Environment;
 }
 
-/** Where desktops look for applications. sudo clears the variable, and its default lacks snaps and Flatpaks. */
+/**
+ * The value for XDG_DATA_DIRS, where desktops look for applications. sudo clears that variable, and the XDG default
+ * lacks snaps and Flatpaks.
+ */
 const DATA_DIRECTORIES = '/usr/local/share:/usr/share:/var/lib/snapd/desktop:/var/lib/flatpak/exports/share';
 const LOOKUP_TIMEOUT_MS = 5_000;
 

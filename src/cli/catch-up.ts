@@ -1,6 +1,7 @@
 /**
- * An agent learns of a container a moment after `docker run` has returned. So before a command first reads or evaluates
- * containers, it has the agent catch up. The `port` commands are not listed, because each entry host catches up itself.
+ * Has the agent catch up with recent container changes before a command first reads or evaluates containers. An agent
+ * learns of a container only a moment after `docker run` has returned. The `port` commands are not in SCOPES, because
+ * each entry host catches up by itself.
  */
 import type { MethodName, Params } from '../api/protocol.ts';
 import { TsflannelError } from '../lib/errors.ts';

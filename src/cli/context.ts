@@ -50,7 +50,10 @@ export interface CliDeps {
   readonly teardown: Teardown;
   readonly recovery: () => Promise<Recovery>;
   readonly memoryLimits: () => Promise<MemoryLimits>;
-  /** Removes the service and the program from the real host. A test never gets it by default. */
+  /**
+   * Loads the code that removes the service and the program from the host. Has no default, so tests cannot run it by
+   * accident.
+   */
   readonly uninstaller: () => Promise<Uninstaller>;
   /** A terminal for tests; the default is the process's own. */
   readonly terminal?: Terminal;

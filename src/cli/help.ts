@@ -7,10 +7,13 @@ import { programDirectory } from '../lib/program/version.ts';
 import { optionGroups } from './option-groups.ts';
 
 const DEFAULT_WIDTH = 80;
-/** Where the Debian package keeps the manual, apart from the program. */
+/** The manual's directory in the Debian package, which does not install it beside the program. */
 const DEBIAN_MANUAL = '/usr/share/doc/tsflannel/docs';
 
-/** The end of the program's own help. The container image has no manual. */
+/**
+ * The closing text of the top-level help. It points to the repository if no manual is installed, as in the container
+ * image.
+ */
 export function closingHelp(): string {
   const manual = [join(programDirectory(), 'docs'), DEBIAN_MANUAL].find((path) => existsSync(path));
   return `

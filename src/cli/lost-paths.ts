@@ -1,4 +1,7 @@
-/** Waits for the paths after a change of configuration, and names those that were lost and the hosts that did not respond. */
+/**
+ * Waits for the paths between hosts to recover after a change of configuration. Reports the paths that were lost and
+ * the hosts that did not respond.
+ */
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { HostAnswer } from '../api/answers.ts';
 import { configDifferences, type NetworkConfig, networkConfigFromJson } from '../config/network-config.ts';
@@ -19,7 +22,7 @@ const PATH_SETTINGS =
   /^(Encryption|Backend\.(Type|Fallback|VNI|Port|GBP|DirectRouting)|WireGuard\.(ListenPort|Mode|PSK))$/;
 const NO_RESPONSE: HostAnswer = { status: null, reason: 'silent' };
 
-/** The reports to compare with after a change to `config`; null if that change concerns no path. */
+/** The hosts' status reports before the configuration changes to `config`; null if the change affects no path. */
 export async function reportsBefore(context: Context, config: NetworkConfig): Promise<Reports | null> {
   const current = networkConfigFromJson((await context.ask('configGet', {})).data.config);
   const changes = current.ok ? configDifferences(current.config, config) : [];

@@ -1,4 +1,7 @@
-/** Keeps `connections --suggest` from offering to permit connections that a clash of names has sent astray. */
+/**
+ * Keeps `connections --suggest` from offering to permit connections that went to the wrong container because of a DNS
+ * name clash.
+ */
 import type { Container, Denial } from '../api/applications.ts';
 import { type ClashOnNetwork, clashAdvice, clashText, uncheckedHosts } from '../api/bypasses.ts';
 import { shortList, TsflannelError } from '../lib/errors.ts';
@@ -31,8 +34,8 @@ export async function withoutMisdirected(
 }
 
 /**
- * Says that the client may have meant a service of its own project; else null. While that service has no running
- * container, its name leads to another project's.
+ * A warning that the client may have meant its own project's service of the same name as the server; else null. While
+ * that service has no running container, the name resolves to the other project's service.
  */
 function absentNamesake(
   { client, server, network }: Denial,

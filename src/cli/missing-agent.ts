@@ -39,8 +39,8 @@ async function obstacleMessage({ directories, deps }: Context): Promise<Message 
 }
 
 /**
- * The message with the step that starts this host's agent. Keeps the general one if the membership is unknown, as for a
- * user who may not read it.
+ * The message that says how to start this host's agent. Returns `general` if the membership is unknown, as for a user
+ * who may not read cluster.json.
  */
 async function startMessage(general: Message, context: Context): Promise<Message> {
   const { directories } = context;

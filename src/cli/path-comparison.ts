@@ -45,8 +45,8 @@ export class PathComparison {
   }
 
   /**
-   * Adds a round of reports. Until `isSettled`, a tunnel may be up because of earlier probes, or unverified because it
-   * is new.
+   * Adds a round of reports. `isSettled` says that the tunnels have had time to settle. Before that, a tunnel may be
+   * reported as up because of earlier probes, or as unverified because it is new.
    */
   add(reports: Reports, isSettled: boolean): void {
     if (reports.length > 0) this.#members = reports;

@@ -215,7 +215,7 @@ function normaliseSwitches(argv: readonly string[], tree: CommandTree): string[]
   const withValue = new Set(options.filter(({ valueHint }) => valueHint).map(({ name }) => `--${name}`));
   const end = argv.indexOf('--');
   return argv.map((word, i) => {
-    // Commander would take the next word for the value.
+    // Give a bare switch with an optional value `=true`, or commander would take the next word for its value.
     if (withValue.has(word) && (end < 0 || i < end)) return `${word}=true`;
     const [, name = '', value] = (end >= 0 && i > end ? null : /^--([a-z0-9-]+)=(.*)$/s.exec(word)) ?? [];
     const on =

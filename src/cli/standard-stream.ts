@@ -26,7 +26,8 @@ export class StandardStream implements Sink {
     this.fd = stream.fd;
     this.isTTY = stream.isTTY === true;
     this.#stream = stream;
-    // `flushed` returns the error. Without a listener, a log reader that has ended would end the agent.
+    // Ignore the event, since `flushed` returns the error. Without a listener, the agent would crash when the reader of
+    // its log exits.
     stream.on('error', () => undefined);
   }
 
@@ -54,8 +55,8 @@ export class StandardStream implements Sink {
   limitWait(ms: number): void {
     this.#waitMsMax = ms;
 
-    // After Ctrl-S, or behind a stalled SSH connection, a write to a terminal would block the whole process.
-    // The mode is changed only if libuv has reopened the terminal, because otherwise the shell shares it.
+    // Make a terminal non-blocking: after Ctrl-S, or behind a stalled SSH connection, a write would block the whole
+    // process. Do so only if libuv has reopened the terminal, because otherwise the shell shares the mode.
     const handle = this.#stream._handle;
     if (this.isTTY && handle?.fd !== this.fd) handle?.setBlocking?.(false);
   }

@@ -83,7 +83,7 @@ function whyCommandFor(command: Command): string | null {
   return `To test from the container ${first}, run "tsflannel why ${second} --from ${first}". If ${first} is a host, use --host instead of --from.`;
 }
 
-/** Whether a word lists hosts, apart from commas around it. */
+/** Whether an argument is a host or a comma-separated list of hosts, ignoring a leading or trailing comma. */
 function isHostOfList(word: string): boolean {
   return listItems(word.replace(/^,/, '')).every((item) => parseContact(item) !== undefined);
 }

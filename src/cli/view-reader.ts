@@ -13,15 +13,15 @@ const BLOCKED_VOTER_PROBLEMS: readonly string[] = ['voter-accepts-nobody', 'prom
 
 export function viewReader(ask: Ask): () => Promise<NetworkView> {
   let areVotersSound = false;
-  // To report on voting, every host would query every voter. So the other hosts skip that while this host finds no
-  // problem.
+  // The voting part of a status makes each host query every voter. So the other hosts are told to skip that part
+  // while this host finds no problem with the voters.
   const askHost = withoutWaitingForSilent((id) =>
     ask('hostStatus', { id, ...(areVotersSound && { withoutVoting: true }) }),
   );
   let otherHosts: readonly string[] = [];
   return async () => {
     // During an outage each status request waits for the agent's diagnosis, so the hosts known from the last read are
-    // queried in parallel with this one.
+    // queried in parallel with the local agent.
     const [{ status, members, ...lists }, others] = await Promise.all([
       readOverview(ask),
       mapLimited(otherHosts, ASKED_AT_ONCE, async (id) => [id, await askHost(id)] as const),
@@ -46,7 +46,10 @@ export function viewReader(ask: Ask): () => Promise<NetworkView> {
   };
 }
 
-/** Whether the status shows that no host would report a problem between voters. A learner may not reach them all. */
+/**
+ * Whether this host's status shows that no host would report a problem between voters. Always false on a learner,
+ * which may not be connected to all voters.
+ */
 function provesVotersSound({ raft, problems }: Status): boolean {
   const { role, leader, voters, failureTolerance } = raft;
   if ((role !== 'leader' && role !== 'follower') || leader === null || voters === null) return false;

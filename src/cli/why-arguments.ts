@@ -111,7 +111,7 @@ export function composeTarget(
   return { target: normaliseName(name), meant };
 }
 
-/** The containers that `--from NAME` may mean: those with an address, if there are any. Throws TsflannelError. */
+/** The containers that `--from NAME` may mean, preferring those that have an address. Throws TsflannelError. */
 export function sendersNamed(index: ContainerIndex, name: string): readonly Container[] {
   const all = index.find(name);
   const having = (addresses: (one: Container) => readonly Ip[]): readonly Container[] =>

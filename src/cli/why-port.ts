@@ -1,4 +1,7 @@
-/** `why HOST:PORT` for a port that the host forwards, or that it forwards only for the other of TCP and UDP. */
+/**
+ * `why HOST:PORT` for a forwarded port, including a port that the host forwards only for the other protocol (TCP or
+ * UDP).
+ */
 import type { PortExamination } from '../api/ports.ts';
 import type { Conclusion } from '../api/why.ts';
 import { type PortRange, parseMapping } from '../config/ports.ts';
@@ -51,7 +54,7 @@ async function examinePort(
   { protocol, first }: PortRange,
 ): Promise<PortExamination | null> {
   return await context.ask('portWhy', { host, protocol, port: first }).catch((error: unknown) => {
-    // An older agent, or one without a database, can still examine other targets.
+    // Treat the port as not forwarded: an older agent, or one without a database, can still examine other targets.
     if (error instanceof TsflannelError) return null;
     throw error;
   });

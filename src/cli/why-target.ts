@@ -42,7 +42,10 @@ export interface WhyRequest {
   readonly source: string | null;
   /** The host to test from. */
   readonly node: string | undefined;
-  /** Set if the target may come from a failed lookup. A short name then never selects another application's container. */
+  /**
+   * Set if the target may be a name that the sender failed to resolve. A short name then never selects another
+   * application's container.
+   */
   readonly mayBeLookup?: boolean;
 }
 
@@ -121,8 +124,8 @@ async function findSender(
 }
 
 /**
- * Chooses among the sender's replicas, which may fare differently: the one on the host of `--host`, or else the one that
- * runs on this host.
+ * Chooses which replica of the sender to test from, as results may differ between replicas. Prefers the replica on
+ * the host of `--host`, or without that option a replica that runs on this host.
  */
 async function nearestSender(
   context: Context,
@@ -150,7 +153,7 @@ async function examine(context: Context, question: Question, node?: string): Pro
   const { target, port, protocol, source, client, sender } = question;
   if (isSenderItself(question) || isGroupAddress(target)) return null;
   const from = senderAddress(question);
-  // The sender's host resolves a name, and may arrive at another address than the expected one.
+  // Test on the sender's host, because a name may resolve to another address there than the expected one.
   const isOnItsHost =
     client !== undefined && !parseIp(source ?? '') && (from !== null || usesHostNetwork(client));
   const senderId = isOnItsHost ? sender?.id : null;
@@ -223,7 +226,7 @@ async function hostAt(
     return undefined;
   // With a damaged database there are no leases, but addresses can still be examined.
   const { data: leases } = await context.ask('leases', {}).catch(() => ({ data: [] }));
-  // The client's hosts file or runtime may give the name another meaning.
+  // If the client's hosts file or runtime has resolved the name, use that address: the name may not mean a host.
   const asked = answer?.facts.lookup?.resolver === 'runtime' ? answer.facts.ip : target;
   const name = isInDomain(asked) ? asked.slice(0, -DOMAIN_SUFFIX.length) : asked;
   return leases.find(({ nodeName, publicIp }) => publicIp === asked || hostNames(nodeName).includes(name))
@@ -231,8 +234,8 @@ async function hostAt(
 }
 
 /**
- * The named network to which a sender in the host's network needs access, if any. A host needs none for the addresses
- * of its own containers, but does for their names and services.
+ * The named network for which a sender with host networking needs host access, if any. A host needs no such access to
+ * reach its own containers by address, but does to reach them by name or through a service.
  */
 async function enteredNetwork(
   context: Context,
@@ -250,8 +253,8 @@ function isHostProgram(client: Container): boolean {
 }
 
 /**
- * Adds to a report that the sender has no address, as it may have exited because of the reported fault. Throws
- * TsflannelError if the report has no cause.
+ * Appends to the reported cause that the sender has no address. The cause is kept, because the sender may have exited
+ * as a result of it. Throws TsflannelError if the report has no cause.
  */
 function withoutSender(index: ContainerIndex, client: Container, report: WhyReport): WhyReport {
   const ofSender = withoutClusterAddress(index, client);
@@ -266,7 +269,7 @@ function agentTooOld(protocol: string): UserError {
   return userError('not-understood', EXIT.failed, text, 'Restart the agent, or leave out the port.');
 }
 
-/** The addresses of the container with this name, or else the base address of each subnet of the host. */
+/** The addresses that the target name resolves to. A host's name gives the base address of each of its subnets. */
 async function lookUp(context: Context, { index, target: name, meant }: Question): Promise<readonly Ip[]> {
   const isOfOtherApplication = meant === undefined && index.find(name).length > 0;
   const entries = isOfOtherApplication ? [] : await context.ask('names', { name, withUnreachable: true });

@@ -44,7 +44,10 @@ async function isForRunningAgent({ argv, directories }: Context): Promise<boolea
   return (await agentPid(directories.runDir)) !== null;
 }
 
-/** Gives contacts to the running agent. Throws the first one's error if no member responds at any. */
+/**
+ * Passes the contact addresses to the running agent. If no member responds at any of them, throws the error for the
+ * first address.
+ */
 async function passOn(context: Context, contacts: readonly Contact[]): Promise<ExitCode> {
   const asked = contacts.map((contact) => context.ask('contact', endpointOf(contact)));
   const document = await Promise.any(asked).catch(({ errors }: AggregateError) => Promise.reject(errors[0]));

@@ -44,7 +44,7 @@ const WATCH_HINT =
   'If a refused connection is missing from this list, run the command with --watch, and then try to connect again.';
 
 interface Listing extends WatchedReport {
-  /** False if the argument names nothing. */
+  /** False if nothing matches the name given on the command line. */
   readonly isFound: boolean;
 }
 
@@ -123,8 +123,8 @@ async function listConnections(context: Context, name: string | undefined): Prom
   const folded = new Set(
     shown.filter(({ unavailableHost: host }) => host && host.name.toLowerCase() !== name?.toLowerCase()),
   );
-  // Keep the failing rows of a service whose only replicas were on an unavailable host. Other such rows become one
-  // note.
+  // Connections that involve an unavailable host are summarised in a note. They also keep their row if they fail
+  // because a service had its only replicas on that host.
   const rows = shown.filter((one) => !folded.has(one) || (lacksReplica(one) && isFailing(one)));
   const none = isFound
     ? `No connections${folded.size > 0 ? ' between available hosts' : ''}.`

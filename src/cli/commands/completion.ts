@@ -54,8 +54,8 @@ interface Place {
 }
 
 /**
- * The bash script. The words before the cursor are joined to a path such as "/member/promote", by which the script finds
- * what follows.
+ * The bash script. It joins the words before the cursor into a path such as "/member/promote", and looks up the
+ * completions by that path.
  */
 function bash(nodes: readonly CommandNode[], globals: Options): string {
   const values = [

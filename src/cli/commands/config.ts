@@ -87,7 +87,9 @@ function readAssignment(word: string, index: number): Assignment {
 
 const ASSIGN_ATTEMPTS_MAX = 5;
 
-/** Changes single keys. If another change came first, applies them again to its result, so that neither is lost. */
+/**
+ * Sets individual keys. After a concurrent change, retries on the new configuration, so that neither change is lost.
+ */
 async function assign(context: Context, assignments: readonly Assignment[]): Promise<void> {
   const yes = context.flags.isOn(YES);
   for (let attempt = 1; ; attempt++) {

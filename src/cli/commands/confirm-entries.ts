@@ -1,4 +1,7 @@
-/** Asks before `network update` enforces a list with an entry that matches nothing, such as a mistyped proxy. */
+/**
+ * Asks for confirmation before `network update` enforces an `--allow-from` list with an entry that matches no
+ * container, such as the mistyped name of a proxy.
+ */
 import { unmatchedText } from '../../api/problems/allow-from.ts';
 import type { Restrictions } from '../../config/restrictions.ts';
 import { selectorsOf } from '../../services/catalog/permissions.ts';

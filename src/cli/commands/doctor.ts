@@ -65,7 +65,7 @@ function exitCodeOf(results: readonly ReportedCheck[]): ExitCode {
   return hasFault ? EXIT.degraded : EXIT.ok;
 }
 
-/** Has the agent of any host run the checks. */
+/** `doctor --host`: has the agent on `node` run the checks, and prints the results. */
 async function checkHost(context: Context, node: string): Promise<ExitCode> {
   const { flags, output } = context;
   if (flags.isOn(FIX) || flags.get(BUNDLE) !== undefined)
@@ -75,7 +75,10 @@ async function checkHost(context: Context, node: string): Promise<ExitCode> {
   return exitCodeOf(results);
 }
 
-/** Adds the preconditions of `init` and `join`. The text leaves out the checks that need a cluster. */
+/**
+ * The report for a host that is not yet in a cluster: `results` plus the preconditions of `init` and `join`. The text
+ * leaves out the checks that need a cluster.
+ */
 async function newHostReport(
   context: Context,
   results: readonly CheckResult[],

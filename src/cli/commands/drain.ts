@@ -70,7 +70,10 @@ function resumeSentences({ node, notRunning = [], incomplete }: DrainChange): re
   return [`Running at the drain, but not now: ${notRunning.join(', ')}`, ...(incomplete ? [] : [advice])];
 }
 
-/** The sentences that say what a drain affects. The lists of what goes down with the host are never shortened. */
+/**
+ * The sentences that say what a drain affects. Lists of the names, containers and ports that become unavailable with
+ * the host are never shortened.
+ */
 function effectSentences({
   withdrawn,
   remaining,
@@ -101,8 +104,8 @@ function effectSentences({
 }
 
 /**
- * Describes what is lost with a container, as in `pg-db-1 (pg2, primary on shop)`. One that loses only its own name
- * gets no details.
+ * Describes the DNS names and proxy routes that are lost with a container, as in `pg-db-1 (pg2, primary on shop)`. A
+ * container that loses only its own name gets no details.
  */
 function missingText({ container, names, routes }: MissingPart, isPartlyReplaced: boolean): string {
   const needsNames = isPartlyReplaced || names.some(({ name }) => name !== container.toLowerCase());

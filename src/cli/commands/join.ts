@@ -100,7 +100,7 @@ function splitWords(words: readonly string[], environment: Environment): JoinWor
 }
 
 const TOKEN_LENGTH = 103;
-/** The size limit of the token's input, with room for text that was copied along with the token. */
+/** The size limit of the input that holds the token, with room for text that was copied along with the token. */
 const TOKEN_BYTES_MAX = 4_096;
 
 /** Throws TsflannelError (exit 6) for a text that is not a token. `source` is the argument that gave the text. */

@@ -107,7 +107,7 @@ const release: CommandSpec = {
     const yes = context.flags.isOn(YES);
     const subnet = readSubnet(cidr);
     const affected = await containersOn(context, subnet);
-    // Asks only about an unused subnet. Without --yes the agent refuses to release one in use, and names its host.
+    // Prompt only for an unused subnet. Without --yes the agent refuses to release one in use, and names its host.
     if (!yes && (await isUnused(context, subnet))) await confirmDisconnect(context, affected);
     const released = await context.ask('leaseRelease', { subnet, yes });
     const cutOff = released.lease === null ? [] : affected;

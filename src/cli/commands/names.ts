@@ -1,4 +1,4 @@
-/** `names`: lists the DNS names of the cluster, or the containers and hosts that have one name. */
+/** `names`: lists the DNS names of the cluster, or the containers and hosts that have a given name. */
 
 import type { NameEntry } from '../../api/answers.ts';
 import { isShortId } from '../../cluster/state/containers/names.ts';

@@ -169,7 +169,8 @@ export function egressText({
 }: NetworkDetails): string {
   const projects = egressProjects.join(', ');
   if (projects === '' && internal) return 'none';
-  // The options of an internal network still confine its projects on their other networks.
+  // An internal network has no egress, but its `--egress` still limits the listed Compose projects on their other
+  // networks.
   const withProjects = internal ? `none (${egress} for ${projects})` : `${egress} (also for ${projects})`;
   const scope = projects === '' ? egress : withProjects;
   return allowTo.length === 0 ? scope : `${scope}, allow to ${allowTo.join(', ')}`;

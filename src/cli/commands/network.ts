@@ -61,7 +61,8 @@ const SHARE_LABELS: OptionSpec<readonly string[]> = {
   help: 'let proxies on all hosts discover the containers and these labels; --no-share-labels ends that',
   expected: `a list of up to ${LABEL_PREFIXES_MAX} first components of labels, such as traefik,prometheus`,
   parse(text) {
-    // "true" would be a valid prefix, but whoever writes it takes the option for a switch.
+    // Reject "true" and read "false" as no prefixes. Both would be valid prefixes, but a user who writes them has
+    // mistaken the option for a switch.
     const isOn = parseBoolean(text);
     if (isOn !== undefined) return isOn ? undefined : [];
     const prefixes = listItems(text).map((prefix) => prefix.toLowerCase().replace(/\.$/, ''));

@@ -45,7 +45,7 @@ export function matchPeer(
   return matchMember(named, node, terms);
 }
 
-/** A line for each path to each peer, with what is wrong with a path below them. */
+/** A table with a row for each path to each peer. Notes, such as why a path fails, follow the peer's rows. */
 function pathTable(peers: readonly PeerStatus[], paint: Paint): string {
   const rows = peers.flatMap((peer): readonly Row[] => {
     const paths = listPaths(peer);

@@ -1,6 +1,6 @@
 /**
- * `ping`: sends one ping a second from the lease of this host and prints the path that it took. The exit code is 0 if a
- * ping was answered, 8 if none was, and 1 if --until-direct got no answer by the direct path.
+ * `ping`: sends one ping a second from this host's subnet and prints the path that it took. The exit code is 0 if a
+ * ping was answered, 8 if none was, and 1 if --until-direct got no reply over the direct path.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { PingAnswer } from '../../api/answers.ts';

@@ -67,7 +67,10 @@ function remarkOnProtocol({ output }: Context, lists: readonly string[]): void {
   }
 }
 
-/** Adds a hint to the error for `--on ALL`. `ALL` may be a host's name, so only `all` means all hosts. */
+/**
+ * Adds the hint to write `all` in lower case to the error for `--on ALL`. The keyword is case-sensitive, because
+ * `ALL` may be a host's name.
+ */
 async function withHintAtAll(error: unknown, on: readonly string[], context: Context): Promise<unknown> {
   if (!(error instanceof TsflannelError) || error.refusal.code !== 'no-such-member') return error;
   const word = on.find((host) => host !== 'all' && host.toLowerCase() === 'all');

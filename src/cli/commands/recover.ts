@@ -64,7 +64,10 @@ export const recover: CommandSpec = {
   },
 };
 
-/** The problem for which this host's agent advises `recover`; else null, and a running agent fails the command. */
+/**
+ * The problem for which this host's agent advises `recover` here; null if there is none or the agent is unreachable.
+ * Without such a problem, the command fails while an agent runs.
+ */
 async function recoveryAdvice(context: Context): Promise<Problem | null> {
   try {
     const { node, problems } = await context.ask('status', {});
@@ -91,8 +94,8 @@ async function recoverStopped(context: Context): Promise<Report> {
 }
 
 /**
- * Stops the agent, recovers, and restarts it. Local containers use the agent's DNS, so it runs while the user decides,
- * and also restarts after a failure.
+ * Stops the agent, recovers, and restarts the agent, even if the recovery fails. The agent keeps running until the user
+ * has confirmed, because local containers use its DNS.
  */
 async function recoverInPlaceOfAgent(context: Context, advice: Problem): Promise<Report> {
   const { restartAgent } = await import('../setup/returning-host.ts');
@@ -126,7 +129,10 @@ function lossesOf({ node, losses }: Survey): string {
   return lossText({ kept: node.name, losses }, LOSS_LIMITS);
 }
 
-/** Prints the losses, unless the user has just read them in the question. With `--yes` the question was not shown. */
+/**
+ * Prints the changes that the recovery discards, unless the confirmation prompt has just shown them. With `--yes` there
+ * was no prompt.
+ */
 function showLosses({ flags, output }: Context, survey: Survey, question: string): void {
   const text = lossesOf(survey);
   if (text !== '' && (flags.isOn(YES) || !question.includes(text))) output.remark(text);

@@ -20,8 +20,8 @@ export const rejoin: CommandSpec = {
     const contacts = args.flatMap(readContacts);
     const timeoutMs = context.timeoutMs(DEFAULT_WAIT_MS);
     const agent = await agentCondition(context);
-    // If the user names contacts, rejoin even with a leader: an only voter from an old snapshot is its own leader, and
-    // may know none of those hosts.
+    // If the user names contacts, rejoin even if this host has a leader: a host that was the sole voter in the VM
+    // snapshot leads itself, and may know none of the contacts.
     if (agent === 'working' && contacts.length === 0) {
       const text = 'This host follows the leader of its cluster, and need not rejoin.';
       return output.report({ document: { changed: false }, text });

@@ -121,7 +121,7 @@ const restore: CommandSpec = {
     }
     const newEpoch = await recovery.restore({ ...(await startOptions(context)), snapshot });
     const { services, directories, output } = context;
-    // The restore has succeeded, so a failure must not keep its token from being shown.
+    // A failure to enable the service is not fatal: the restore has succeeded, and its token must still be shown.
     if (ownCluster === null && (await isService(services, directories)))
       await services
         .enable()

@@ -1,6 +1,7 @@
 /**
- * `service install` and `service uninstall`: the systemd unit and the files for other programs, on hosts without the
- * Debian package. deploy/install.sh runs both. Neither touches the data directory or the kernel.
+ * `service install` and `service uninstall`: install or remove the systemd unit and the configuration files for other
+ * programs (deploy/host), on hosts without the Debian package. deploy/install.sh runs both commands. Neither touches
+ * the data directory or the kernel.
  */
 import { existsSync } from 'node:fs';
 import { readFile, rm, stat } from 'node:fs/promises';
@@ -128,7 +129,10 @@ export async function removeUnit(services: ServiceManager): Promise<readonly str
   return notes;
 }
 
-/** Converts Docker's drop-in of an earlier release. That drop-in still works, so a failure does not stop the upgrade. */
+/**
+ * Updates the Docker drop-in that an earlier tsflannel release wrote. The old drop-in still works, so a failure does
+ * not stop the upgrade.
+ */
 async function updateDropIn(services: ServiceManager): Promise<Refreshed> {
   const { refreshDropIn } = await import('../docker/refresh-drop-in.ts');
   try {
@@ -198,8 +202,8 @@ async function ownerWarnings(...paths: readonly string[]): Promise<readonly stri
 }
 
 /**
- * Returns the closing advice. deploy/install-over-ssh.sh finds the text for a new host by its first and last words, to
- * remove it.
+ * Returns the advice that ends the output of `service install`. deploy/install-over-ssh.sh removes the advice for a
+ * new host, and finds it by its first and last words.
  */
 async function nextStep(): Promise<string> {
   if (!isMember())

@@ -94,7 +94,10 @@ function bindingWarning({ binding, olderVoters }: CreatedToken): string | null {
   );
 }
 
-/** The role that a host gets by joining; `auto` if the cluster may promote the learner, which `binding` forbids. */
+/**
+ * The role that a host gets by joining with the token. A learner is shown as `auto` if the cluster may promote it
+ * automatically, that is, unless the token is `binding`.
+ */
 function roleText({ role, binding, ephemeral }: TokenEntry): string {
   if (ephemeral) return `${role}, ephemeral`;
   return role === 'learner' && !binding ? 'auto' : role;

@@ -36,7 +36,7 @@ export const ui: CommandSpec = {
   async run(context) {
     const { output, terminal } = context;
     requireNoKubernetes(context.directories.runDir);
-    await context.ask('version', {}); // without an agent there is nothing to see
+    await context.ask('version', {}); // fail early if no agent is running
     const { serveUi } = await import('../../ui/server.ts');
     const { ip, port } = context.flags.get(LISTEN) ?? { ip: toIp('127.0.0.1'), port: null };
     await using server = await serveUi(ip, port ?? 0, queries(context));
@@ -48,7 +48,7 @@ export const ui: CommandSpec = {
         `${hostname()}\nand open the same address there. Press Ctrl-C to stop.`,
     });
     const ended = interrupted();
-    if (!(await output.delivered())) return; // nobody has learnt the address
+    if (!(await output.delivered())) return; // the URL was not printed, so stop serving
     const user = output.isTerminal ? await desktopUser(terminal.environment) : null;
     if (user !== null) openBrowser(server.invite(user.uid), user);
     await ended;
@@ -81,7 +81,7 @@ function queries(context: Context): UiQueries {
         ? (await examineHost(context)).results
         : await context.ask('hostChecks', { node }, context.timeoutMs(OTHER_HOST_MS)),
   };
-  // The page shows the errors of these two queries, so a missing agent is explained.
+  // The web UI displays the errors of these two queries, so they must explain why the agent is missing.
   return {
     ...others,
     view: () => explained(context, view()),

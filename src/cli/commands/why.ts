@@ -88,7 +88,7 @@ function rows(
   if (port !== undefined) rows.push(['port', `TCP ${port.number} is ${port.state}`]);
   if (there?.kind === 'view') {
     const { view } = there;
-    // A reply from the host itself is not forwarded, so its trace means nothing.
+    // Omit the reply's trace if the address is the host's own, because such a reply is not forwarded.
     const traces = { request: view.in, ...(view.presence !== 'host' && { reply: view.out }) };
     rows.push(presenceRow(view.host, view), ...viewRows(view.host, view, traces));
   } else if (there !== null) rows.push(['other host', NO_VIEW[there.kind]]);

@@ -1,4 +1,6 @@
-/** Warns of the containers, running or stopped, that depend on the address which the drop-in takes from docker0. */
+/**
+ * Warns of running or stopped containers that use docker0's former address, which Docker's systemd drop-in replaces.
+ */
 import { list } from '../../api/problems/definition.ts';
 import type { Interfaces } from '../../lib/net/bridges.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';

@@ -44,7 +44,7 @@ type ChosenRecord = CniRecord & { readonly network: CniNetwork };
 
 export async function printCniConfig(context: Context, options: CniOptions): Promise<void> {
   const subnets = subnetsOfOptions(options);
-  // Only root can ask iptables. For other users the plugins choose their backend.
+  // Only root can query iptables. For other users, the CNI plugins are left to choose their firewall backend.
   const saved = await saveIptables(hostExec, 4).catch(() => null);
   const document = cniConfig({ ...leaseOf(options), needsNftables: saved?.lacks === 'modules' });
   context.output.report({ document, text: JSON.stringify(document, null, 2) });
@@ -201,7 +201,7 @@ async function notWritten(context: Context, path: string): Promise<TsflannelErro
   );
 }
 
-/** Warns if `host-local` has filed addresses of this host's subnets under other names than `name`. */
+/** Warns if `host-local` has allocated addresses of this host's subnets under a CNI network name other than `name`. */
 function warnOfOtherNames(
   { root, output }: Context,
   subnets: readonly Cidr[],

@@ -64,7 +64,8 @@ export async function ownContainers(context: Context): Promise<readonly Disconne
   const inSubnet = await Promise.all(
     Object.keys(interfaces).map((bridge) => leaseContainers(host, ranges, [bridge])),
   );
-  // A host that has left has no subnet.env, and the networks that it kept are disconnected already.
+  // Without subnet.env, skip the named networks: the host has left the cluster, so any that remain are disconnected
+  // already.
   const named = network === null ? [] : await namedNetworkContainers(host);
   return [...inSubnet.filter((found) => found !== null), ...named].map(({ subnet, count }) => ({
     subnet,

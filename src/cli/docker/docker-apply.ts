@@ -1,6 +1,7 @@
 /**
- * `docker-opts --apply`: makes a network in the running Docker engine, or writes the drop-in that puts docker0 on the lease.
- * Only one of the two is possible, because Docker refuses two networks with one subnet. Docker is never restarted.
+ * `docker-opts --apply`: creates a network in the running Docker, or writes the drop-in that gives docker0 this
+ * host's subnet. Only one of the two is possible, because Docker refuses two networks with one subnet. Docker is
+ * never restarted.
  */
 
 import { existsSync } from 'node:fs';
@@ -83,8 +84,8 @@ function overlapsSubnet(range: Cidr, options: DockerOptions): boolean {
 }
 
 /**
- * Creates the network `tsflannel` in this host's subnet. `timeoutMs` can only extend the time for Docker, because a
- * short `--timeout` is meant for the agent.
+ * Creates the network `tsflannel` in this host's subnet. `timeoutMs` can only lengthen the default timeout for
+ * Docker's API, because a short `--timeout` is meant for requests to the agent.
  */
 export async function applyNetwork(
   options: DockerOptions,
@@ -124,7 +125,10 @@ function including(applied: Applied, { changed, notes }: Outcome): Applied {
   return { ...applied, changed: applied.changed || changed, text: [...notes, applied.text].join('\n') };
 }
 
-/** The ranges that this host uses. They are read only if docker0 is in the network's way. */
+/**
+ * The address ranges in use on this host, for the advice to move docker0. Empty unless docker0 overlaps this host's
+ * subnet.
+ */
 async function rangesForDocker0Advice(
   networks: readonly EngineNetwork[],
   options: DockerOptions,
@@ -155,7 +159,10 @@ export async function requireNoWaitingBip(
   );
 }
 
-/** Reads the engine and its networks. Throws TsflannelError (exit 1) if no other host could reach them, and EngineError. */
+/**
+ * Reads the container runtime's info and networks. Throws TsflannelError (exit 1) if other hosts could not reach its
+ * containers, because it is rootless or in another network namespace. Also throws EngineError.
+ */
 async function requireReachable(client: EngineClient, runtime: Runtime): Promise<RunningEngine> {
   const networks = await readNetworks(client, 'all');
   const engine = { ...(await readEngineInfo(client)), networks };
@@ -166,8 +173,9 @@ async function requireReachable(client: EngineClient, runtime: Runtime): Promise
 }
 
 /**
- * Reads a running engine; null for a stopped engine, which a connection would make systemd start. Throws
- * TsflannelError (exit 1) if no other host could reach its networks.
+ * Reads the container runtime's info and networks; null if it is stopped or cannot be queried. A stopped runtime is
+ * not contacted, because systemd would start it. Throws TsflannelError (exit 1) if no other host could reach its
+ * networks.
  */
 export async function checkEngine(environment: Environment): Promise<RunningEngine | null> {
   const socket = engineSocket(environment);
@@ -181,7 +189,10 @@ export async function checkEngine(environment: Environment): Promise<RunningEngi
   }
 }
 
-/** Makes a member's agent recreate the network after a prune. A running agent does so as soon as it sees the network. */
+/**
+ * On a cluster member, writes the marker file that makes the agent recreate the network after a prune. A running
+ * agent writes the marker itself as soon as it sees the network.
+ */
 export async function rememberNetwork({ applied }: Pick<Applied, 'applied'>, dataDir: string): Promise<void> {
   const path = join(dataDir, MANAGED_NETWORK_FILE);
   if (applied === 'network' && existsSync(join(dataDir, CLUSTER_FILE)))

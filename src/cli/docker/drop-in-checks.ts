@@ -64,7 +64,10 @@ export async function dropInWarnings(
   return warnings;
 }
 
-/** Reports missing options. Without both, Docker's nftables backend drops what other hosts send to docker0. */
+/**
+ * Reports if `bridge-accept-fwmark` or `allow-direct-routing` is missing. Unless both are set, Docker's nftables
+ * backend drops what other hosts send to docker0.
+ */
 function missingNftablesOptions(settings: DaemonSettings, dockerOptions: DockerOptions): readonly Problem[] {
   const options = [
     ...(valuesOf(settings, 'bridge-accept-fwmark').at(-1)?.value ? [] : [ACCEPT_MARK_OPTION]),

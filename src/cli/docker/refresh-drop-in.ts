@@ -47,8 +47,8 @@ function effectOfRewrite({ text, change }: InstalledDropIn): string {
 }
 
 /**
- * Whether the drop-in may be rewritten without the user. The drop-in of an earlier release may have hidden a
- * long-forgotten change of Docker's unit, so only the user may let it take effect.
+ * Whether the drop-in may be rewritten automatically. The drop-in of an earlier release may have overridden a
+ * long-forgotten change of Docker's unit, so only the user may let that change take effect.
  */
 async function mayRewrite(unit: DockerUnit, installed: InstalledDropIn): Promise<boolean> {
   const { text, isEdited, change, losesOptionsFile } = installed;
@@ -61,9 +61,9 @@ async function mayRewrite(unit: DockerUnit, installed: InstalledDropIn): Promise
 }
 
 /**
- * Replaces the drop-in and reloads systemd. Changes both the file and what systemd has loaded, or neither. With only
- * the file changed, neither the next start nor `status` would see that systemd still has the old command. So it ignores
- * the SIGTERM that the drop-in's time limit sends.
+ * Replaces the drop-in and reloads systemd, or does neither. If only the file changed, neither the next start nor
+ * `status` would see that systemd still has the old command. This function therefore ignores the SIGTERM that the
+ * drop-in's `timeout` command sends.
  */
 async function replace(
   unit: DockerUnit,

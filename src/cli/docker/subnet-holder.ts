@@ -118,8 +118,9 @@ async function rivalOfNetwork(
 }
 
 /**
- * The bridge that keeps pods from getting the subnet, if any. Files count too, because a stopped Docker may have no
- * bridge yet, and Podman creates it for the first container.
+ * The bridge that keeps pods from getting the subnet, if any. The marker file of the network `tsflannel` and Docker's
+ * drop-in count as bridges too: a stopped Docker may have no bridge yet, and Podman creates its bridge only for the
+ * first container.
  */
 async function rivalOfCni(
   context: Context,

@@ -1,4 +1,7 @@
-/** Finds out what `down` and `leave` will cut: from this host's files, and from its agent if that responds. */
+/**
+ * Finds out which traffic `down` and `leave` will interrupt. Reads this host's files, and queries its agent if the
+ * agent responds.
+ */
 
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';

@@ -2,10 +2,15 @@
 import { existsSync, realpathSync } from 'node:fs';
 
 const DEFAULT_RELEASES = '/usr/local/lib/tsflannel';
-/** The Node of a release, as deploy/install.sh lays it out. A prefix has only these characters. */
+/**
+ * Matches the path of a release's Node binary, as deploy/install.sh lays it out. The script allows only these
+ * characters in a prefix.
+ */
 const RELEASE_NODE = /^(([\w./-]+)\/lib\/tsflannel)\/\d[^/]*\/bin\/node$/;
 
-/** The directory of the command `tsflannel`; undefined for any other kind of installation. */
+/**
+ * The directory of the command `tsflannel` if install.sh has installed it with a non-default prefix; else undefined.
+ */
 export function commandDirectory(): string | undefined {
   const [, releases, prefix] = RELEASE_NODE.exec(process.execPath) ?? [];
   // On Fedora CoreOS, /usr/local is a symbolic link.

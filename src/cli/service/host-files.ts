@@ -47,7 +47,7 @@ async function installInUsr(path: string, text: string): Promise<void> {
   if (found !== undefined && !isUneditedCopy(copyPath, found)) return;
   const copy = withChecksum(copyPath, text);
   if (!isInUsr && found !== copy) await write(copyPath, copy);
-  // The copy would hide later versions of the file in /usr.
+  // Remove the copy in /etc, which would hide later versions of the file in /usr.
   if (isInUsr && found !== undefined) await rm(copyPath);
 }
 

@@ -1,9 +1,9 @@
 /**
- * Slows down systemd's restarts of an agent whose data directory is marked as rolled back or copied. They are still needed:
- * each one tells the voters of the mark, and the first one after a repair starts the agent.
+ * Slows down systemd's restarts of an agent whose data directory is marked as rolled back or copied. The restarts are
+ * still needed: each one reports the mark to the voters, and the first one after a repair starts the agent.
  *
- * A unit has one `RestartSec` for all exits, so a drop-in in /run raises it. A sleep in the unit would keep its start job
- * open, for which Docker waits.
+ * A unit has one `RestartSec` for all exits, so a drop-in in /run raises it while the mark exists. A sleep in the
+ * unit would keep the unit's start job open, and Docker waits for that job.
  */
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';

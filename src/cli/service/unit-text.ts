@@ -21,7 +21,8 @@ const EXEC_START = /^(#.*\n)*ExecStart=(.*\\\n)*.*$/m;
 
 /**
  * The shipped unit, changed to run exactly this Node and this program. The shell turns a missing Node into exit code
- * 127, which ends the restarts, and lets SELinux start a Node from any directory. The shipped unit explains `env`.
+ * 127, after which systemd does not restart the service. It also lets SELinux start a Node from any directory.
+ * deploy/tsflannel.service explains why `env` is needed.
  */
 export function unitText(shipped: string, node: string, program: string): string {
   const command = `ExecStart=/usr/bin/env /bin/sh -c 'test -e "$$1" || exit 127; exec "$$0" "$$@"' ${quoted(node)} ${quoted(program)} agent`;

@@ -14,7 +14,10 @@ const NO_SERVICE =
 const BYPASSED =
   'Nothing starts this agent at boot, because tsflannel.service uses only the default --data-dir and --run-dir.';
 
-/** What the service's data directory is to this agent: the same directory, free for a mount, or in other use. */
+/**
+ * The state of the service's data directory. `same`: it is this agent's data directory. `free`: this agent's directory
+ * can be bind-mounted over it. `taken`: such a mount would hide data.
+ */
 export type ServiceDirectory = 'same' | 'free' | 'taken';
 
 /**

@@ -33,7 +33,10 @@ export async function writeNewCredentials(
   return credentials;
 }
 
-/** Reads credentials. `source` is a path, `-` for standard input, or from the environment the credentials themselves. */
+/**
+ * Reads credentials. `source` is a path, `-` for standard input, or the credentials themselves if they come from the
+ * environment variable.
+ */
 export async function readCredentials(context: Context, source: string): Promise<InitCredentials> {
   const credentials = parseCredentials(await readText(context, source));
   if (credentials !== undefined) return credentials;

@@ -41,7 +41,8 @@ export async function requireDocker(context: Context): Promise<void> {
 }
 
 async function requireNoOtherSocket(socket: EngineSocket): Promise<void> {
-  // A socket that the user has named may be that of a second Docker, which is stopped or still starting.
+  // Skip the check if the user has named a socket: it may belong to a second Docker that is stopped or still
+  // starting.
   if (socket.path !== DEFAULT_SOCKET) return;
   const [found] = await otherSocketProblems(socket);
   if (found !== undefined)
@@ -80,7 +81,10 @@ function unavailable(
   return new TsflannelError({ ...error, text: `${error.text}${hint} Nothing was changed.` });
 }
 
-/** Tells a host that is already a member what remains to do for `--docker`. Returns other errors unchanged. */
+/**
+ * Extends the error for a host that is already a member with what remains to do for `--docker`. Returns other errors
+ * unchanged.
+ */
 export async function withDockerAdvice(error: unknown, context: Context): Promise<unknown> {
   if (!(error instanceof TsflannelError)) return error;
   const { refusal } = error;

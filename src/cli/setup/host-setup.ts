@@ -59,7 +59,10 @@ interface Setup<R extends Ready> extends SetupPlan<R> {
 
 /** The pause between two attempts to replace an ephemeral host. */
 const REPLACEMENT_RETRY_MS = 3_000;
-/** The same pause for a removed host that rejoins. It is longer because each attempt stops the running agent. */
+/**
+ * The pause between such attempts when a removed host rejoins. It is longer because each attempt stops the running
+ * agent.
+ */
 const RETURN_RETRY_MS = 30_000;
 
 export async function setUpHost<R extends Ready>(ofUser: Context, plan: SetupPlan<R>): Promise<ExitCode> {
@@ -140,7 +143,10 @@ async function returnIfExcluded<R extends Ready>(
   return await startOnceReplaceable(context, restart, waitEndMs, RETURN_RETRY_MS);
 }
 
-/** Joins in place of a running agent if the token is of an epoch that this host has missed; otherwise resolves with null. */
+/**
+ * Stops the running agent and joins again if the token is of an epoch that this host has missed; otherwise resolves
+ * with null.
+ */
 async function followRecovery<R extends Ready>(context: Context, setup: Setup<R>): Promise<ExitCode | null> {
   const { given, isRepeated } = setup;
   const { dataDir, runDir } = context.directories;
@@ -203,7 +209,10 @@ async function hasAgent({ services, directories }: Context): Promise<boolean> {
   return (await isService(services, directories)) && (await services.isEnabled());
 }
 
-/** Ends a repeated command on a host that has its agent. */
+/**
+ * Handles a repeated command on a host that has an agent: starts the service if it is stopped, waits until the agent is
+ * ready, and reports that the host is already set up.
+ */
 async function confirmSetup(context: Context, given: SetupArguments): Promise<ExitCode> {
   const isStopped = (await agentPid(context.directories.runDir)) === null;
   if (isStopped) await context.services.enableAndStart();

@@ -20,7 +20,10 @@ import { errorInFile, readInputFile } from '../input-file.ts';
 import { table, wrap } from '../text/format.ts';
 import { takeoverChanges } from './takeover-changes.ts';
 
-/** Reads the network and its hosts from a dump. A dry run accepts leases that do not fit, in order to list them all. */
+/**
+ * Reads the network and its hosts from a dump. A dry run does not fail on leases that cannot be taken over, so that
+ * it can list them all.
+ */
 export async function readFlannelDump(path: string, options: NetworkOptions, isDryRun: boolean) {
   const text = await readInputFile(path, FLANNEL_DUMP_BYTES_MAX);
   const dump = parseFlannelDump(text);
@@ -36,7 +39,8 @@ export async function readFlannelDump(path: string, options: NetworkOptions, isD
   const part = networkWithoutHosts(whole.config, dump.hosts);
   const result = part === null ? whole : networkConfigFromOptions({ ...options, ...part }, dump.config);
   if (!result.ok) throw errorInFile(path, result.refusal);
-  // Leases with WireGuard keys are checked below. A dump may have none, as after they have expired.
+  // Refuse to end WireGuard encryption by accident. `flannelHostsError` below does so if the leases have WireGuard
+  // keys, but a dump may have no such leases, for example after they have expired.
   const hasKeys = dump.hosts.some(({ wireguard }) => wireguard !== undefined);
   const isChosen = options.encryption !== undefined || result.config.AllowUnencrypted === true;
   if (dump.backend === 'wireguard' && result.config.Encryption === undefined && !hasKeys && !isChosen)

@@ -22,9 +22,9 @@ interface Reader {
 }
 
 /**
- * Adapts the join line in a report to a person at a terminal. A user who needed sudo here needs it there, and a shell
- * would read the brackets of `[IPv6]:PORT` as a file name pattern. In a pipe the words stay as they are, because scripts
- * select them by position.
+ * Makes the join command in `text` ready to paste from a terminal. Adds sudo if the user needed it on this host, and
+ * quotes `[IPv6]:PORT`, which a shell would read as a glob. Piped output is unchanged, because scripts select its
+ * words by position.
  */
 export function pastable(text: string, { output, terminal }: Reader): string {
   if (!output.isTerminal) return text;

@@ -1,4 +1,7 @@
-/** What `--if-needed` asks the agent of a host that was set up before: whether it is still a member, and has its addresses. */
+/**
+ * The checks of `--if-needed` on a host that is already set up: whether it is still a member, and still holds the
+ * address ranges that its containers use.
+ */
 import type { Status } from '../../api/status.ts';
 import { deadline } from '../../lib/async/deadline.ts';
 import { pollUntil } from '../../lib/async/poll.ts';
@@ -18,7 +21,7 @@ const ON_FORMER_ADDRESSES: readonly string[] = [
 
 /** Throws TsflannelError (exit 7) if the agent knows that this host is outside the cluster. A missing quorum is no error. */
 export async function requireMembership(context: Context): Promise<void> {
-  // An agent is ready before it has heard from any voter.
+  // Wait briefly for a quorum, because an agent reports ready before it has heard from any voter.
   const { problems } = await context.ask('wait', { target: 'quorum' }, SETTLE_MS).catch((error: unknown) => {
     if (!(error instanceof TsflannelError)) throw error;
     return context.ask('status', {});

@@ -18,7 +18,10 @@ see steps 3 and 6 of docs/guides/migrating.md.
 
 If this host had no flannel, see "tsflannel docker-opts --help".`;
 
-/** How the runtime is in this host's subnet already. `docker0-until-restart`: nothing passes the options at its next start. */
+/**
+ * How the runtime already uses this host's subnet. `docker0-until-restart`: docker0 has the subnet, but nothing
+ * passes --bip and --mtu to Docker at its next start.
+ */
 export type Connection = 'network' | 'docker0' | 'docker0-until-restart';
 
 /** The last paragraph if the runtime has the subnet already, as on a host that was a member before, or has run flannel. */
@@ -30,7 +33,10 @@ export function connectedText(runtime: Runtime, connection: Connection): string 
   return `${fits} To pass it the --bip and --mtu at its next start, run:\n\n  ${INSTALL_DROP_IN}\n  systemctl daemon-reload`;
 }
 
-/** `runtime` is null if none is installed. `hasSystemd` says whether systemd starts it by its usual unit. */
+/**
+ * The instructions for connecting the runtime to this host's subnet. `runtime` is null if none is installed.
+ * `hasSystemd` says whether systemd starts it by its usual unit.
+ */
 export function nextStepText(runtime: Runtime | null, hasSystemd: boolean): string {
   if (runtime === null) return WITHOUT_RUNTIME;
   if (runtime.name !== 'Docker')

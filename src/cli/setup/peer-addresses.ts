@@ -82,8 +82,9 @@ export function requireDistinct(peers: readonly { readonly name: string | null; 
 }
 
 /**
- * Chooses the interface that has the address of this host's name, unless no route to another host uses it, as when the
- * other names lead into a VPN, or the interface is `lo` or a dummy. Then chooses the interface of the first route.
+ * Chooses the interface that has the address of this host's name, if a route to another host uses it or its uplinks.
+ * Otherwise chooses the interface of the first route, as when the other names lead into a VPN, or the address is on
+ * `lo` or a dummy interface.
  */
 export function interfaceForName(
   ofName: InterfaceSelection,

@@ -50,8 +50,8 @@ export async function resolvePeers(
   const planned = (joins: Ip | null, listed: readonly Ip[] = []): Promise<InterfaceSelectionResult> =>
     plannedInterface(context, kernel, options, { joins, peers: listed, families });
 
-  // Use the interface that leads to the other hosts, as `join` does. If this host's name has one local address, prefer
-  // that address's interface among them.
+  // Choose this host's address from the interface that leads to the other hosts, as `join` does. If this host's name
+  // resolves to exactly one local address, prefer that address's interface, provided that it leads to one of them.
   const ownAddress = async (peer: Peer): Promise<Address['ip']> => {
     const ips = addressesIn(peer, family).filter((ip) => host.ips.includes(ip));
     if (ips.length !== 1)

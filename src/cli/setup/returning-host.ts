@@ -1,4 +1,4 @@
-/** The steps of `join` on a host that the cluster has removed because it was gone, or was recovered without. */
+/** The steps of `join` on a former member: one that was removed for being absent, or left out of a cluster recovery. */
 import type { Ready } from '../../agent/control/local-api.ts';
 import { loadClusterFile, type Membership } from '../../cluster/cluster-file.ts';
 import { resolveEndpoints } from '../../cluster/peers/dns-names.ts';
@@ -16,7 +16,7 @@ import type { SetupArguments } from './if-needed.ts';
 
 const PROBE_MS = 2_000;
 
-/** Why the contacts say that this host is outside the cluster; null if none does. */
+/** Asks the contacts whether this host is outside the cluster, and returns the reason; null if no contact says so. */
 export async function exclusionOf(
   membership: Membership,
   contacts: readonly Contact[],

@@ -1,4 +1,7 @@
-/** Finds out whether the container runtime is in this host's subnet already, so that `init` and `join` advise no needless step. */
+/**
+ * Finds out whether the container runtime already uses this host's subnet, so that `init` and `join` advise no
+ * needless step.
+ */
 import { deadline, untilAborted } from '../../lib/async/deadline.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import type { EngineNetwork } from '../../runtime/engine/engine.ts';
@@ -14,8 +17,8 @@ import type { Connection } from './next-step.ts';
 const ENGINE_MS = 20_000;
 
 /**
- * How the runtime is in this host's subnet; null if it is not, or does not say. The host is set up, so a failure must
- * not fail the command.
+ * How the runtime uses this host's subnet (by the network `tsflannel` or by docker0); null if it does not, or cannot
+ * be queried. The host is already set up at this point, so a failed query must not fail the command.
  */
 export async function readConnection(context: Context): Promise<Connection | null> {
   try {

@@ -95,8 +95,8 @@ function mountChanges(
 }
 
 /**
- * Warns of the anonymous volumes that a recreated container would lose. Compose hands an image's volume on only if the
- * image spells its path as Docker does, unlike `VOLUME /data/`.
+ * Warns of the anonymous volumes that a recreated container would lose. Compose reuses a volume declared by the image
+ * only if the image spells the path as Docker lists it: `VOLUME /data`, but not `VOLUME /data/`.
  */
 function fragileVolumes(
   { storage }: Facts,
@@ -129,7 +129,7 @@ function staysUndeclared(storage: Storage, service: Service, mount: ContainerMou
   // Mounts from `volumes_from` change only with their source container, whose changes are reported separately.
   if (service.volumes_from.length > 0) return true;
   if (service.use_api_socket === true && RUNTIME_SOCKET.test(mount.target)) return true;
-  // An image that is not here yet is taken to declare the volumes of its predecessor.
+  // If the new image is not on this host yet, assume that it declares the same volumes as the container's image.
   return isAnonymousVolume(mount) && !storage.imageVolumes.has(service.key);
 }
 

@@ -30,7 +30,10 @@ function linksOf({ services }: Placement): readonly Link[] {
   );
 }
 
-/** The links between hosts. Docker links only local containers, so these become aliases of their servers. */
+/**
+ * The `links` between services on different hosts. Docker links only local containers, so each such link becomes a
+ * network alias of the linked service.
+ */
 export function remoteLinks(placement: Placement): readonly Link[] {
   return linksOf(placement).filter(({ client, server }) => !isBeside(client, server));
 }
@@ -51,7 +54,7 @@ function apart(service: PlacedService, relation: string, other: PlacedService, r
 export function colocationConflicts(placement: Placement, cluster: ClusterView): readonly Conflict[] {
   const conflicts = enabledServices(placement).flatMap((service) => {
     const sharing = sharingConflicts(placement, service);
-    // Compose turns sharing into a dependency, which needs no second message.
+    // Report only the sharing conflict: Compose derives a dependency from sharing, which would repeat the message.
     return sharing.length > 0 ? sharing : dependencyConflicts(placement, cluster, service);
   });
   return [...conflicts, ...linkConflicts(placement, cluster)];
@@ -110,8 +113,8 @@ function dependencyConflicts(
 }
 
 /**
- * Refuses the links between hosts that cannot become aliases. Unlike a link, an alias counts for all containers of a
- * network, so it must have one meaning there.
+ * The conflicts for links between hosts that cannot become network aliases. Unlike a link, an alias is visible to all
+ * containers of a network, so it must name only one service there.
  */
 function linkConflicts(placement: Placement, cluster: ClusterView): readonly Conflict[] {
   const spanning = clusterNetworks(placement, cluster);

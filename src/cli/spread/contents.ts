@@ -42,8 +42,8 @@ async function readAge(path: string): Promise<Pick<Source, 'identity' | 'changed
 }
 
 /**
- * Whether a volume's data is always in its mount point. That of a plugin or device is empty while no container uses the
- * volume.
+ * Whether a volume's data is always in its mount point. The mount point of a plugin or device volume is empty while
+ * no container uses the volume.
  */
 function hasOwnDirectory({ Driver, Options }: Volume): boolean {
   return Driver === 'local' && Options?.['device'] === undefined;

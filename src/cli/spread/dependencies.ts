@@ -118,13 +118,13 @@ function containerObstacle(
 ): Obstacle | null {
   if (state === 'stopped')
     return exitCode === null ? waiting('not started') : exitObstacle(service, condition, exitCode);
-  // A service in a crash loop has started, and may be failing only for lack of its dependant.
+  // A service in a crash loop counts as started: it may be failing only because its dependant is not running yet.
   if (condition === 'service_started') return state === 'paused' ? waiting(state) : null;
   if (state !== 'running' || condition === 'service_completed_successfully') return waiting(state);
   if (health === 'healthy') return null;
   if (health === 'unhealthy') return failed(health);
   if (health === 'starting') return waiting(health);
-  // Another host may have yet to recreate its container with the check.
+  // Keep waiting if a remote service defines a health check: its host may not have recreated the container yet.
   return { reason: 'no health check', hasFailed: service.isLocal || service.healthcheck === undefined };
 }
 

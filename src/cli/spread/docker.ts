@@ -110,7 +110,10 @@ export const parseVolume = openObject({
 const image = openObject({ Config: openObject({ Volumes: optional(nullable(anyObject)) }) });
 const engine = openObject({ DockerRootDir: string, SecurityOptions: nullable(array(string)) });
 
-/** A project that only shows two variables. Compose 2.26 has no `config --environment`. */
+/**
+ * A dummy project that makes `docker compose config` print COMPOSE_FILE and COMPOSE_PATH_SEPARATOR, because Compose
+ * 2.26 has no `config --environment`.
+ */
 const LIST_PROJECT = `
 name: list
 services: {}
@@ -144,12 +147,15 @@ export class Docker {
       throw TsflannelError.of('compose-failed', EXIT.failed, `Compose ${version.trim()} is too old.`, fix);
   }
 
-  /** Has Compose evaluate the directory's `.env`, without loading the files that it lists. */
+  /**
+   * The list of Compose files (COMPOSE_FILE) and its separator, as Compose evaluates them with the directory's `.env`.
+   * The listed files are not loaded.
+   */
   async fileList(directory: string): Promise<EvaluatedList> {
     await this.requireCompose();
     const args = ['compose', '--project-directory', directory, '--file', '-', 'config', '--format', 'json'];
     const { value, separator } = (await this.#document(args, listProject, {}, LIST_PROJECT))['x-list'];
-    // Compose prints a project that it can read again, so it doubles each dollar sign.
+    // Undo the escaping: Compose doubles each dollar sign, so that its output is a valid Compose file.
     return { value: value.replaceAll('$$', '$'), separator };
   }
 
@@ -158,7 +164,10 @@ export class Docker {
     return this.#document(['compose', 'config', '--format', 'json'], parseProject, variables);
   }
 
-  /** The containers with a Compose label such as `project=shop`, without those of `compose run`, or only those. */
+  /**
+   * The containers with a Compose label such as `project=shop`. `oneOff` selects either the containers of `compose run`
+   * or all others.
+   */
   containers(label: string, oneOff: 'True' | 'False' = 'False'): Promise<readonly ComposeContainer[]> {
     return this.allContainers(
       [label, `oneoff=${oneOff}`].map((each) => `--filter=label=${COMPOSE_LABEL}.${each}`),

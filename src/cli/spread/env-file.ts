@@ -35,7 +35,7 @@ export interface FileList {
   readonly listedOverride: string | undefined;
   /** The new text of `.env`, given the path of the override. */
   readonly envText: (override: string) => string;
-  /** The text of `.env` without the entry and the comment of `spread`, with which Compose loads `files`. */
+  /** The text of `.env` without the override and the comment that `spread` adds. It makes Compose load only `files`. */
   readonly plainEnvText: string;
 }
 
@@ -165,7 +165,10 @@ function literalList(
   };
 }
 
-/** Removes the line that `spread` has added. It stays, with `value`, if the user has edited it or it hides an earlier list. */
+/**
+ * The text of `.env` without the `COMPOSE_FILE` line that `spread` has added. The line stays, set to `value`, if the
+ * user has edited it or it overrides an earlier `COMPOSE_FILE`.
+ */
 function withoutLine({ before, after }: Setting, value: string): string {
   const start = withoutMark(before);
   const above = start.replace(/(?<=^|\n)COMPOSE_FILE=$/, '');

@@ -41,7 +41,7 @@ export function findSetting(text: string, variable: string): Setting | undefined
   return setting;
 }
 
-/** Whether a value means what it says in any encoding: it is printable ASCII, without a variable or an escape. */
+/** Whether a value needs no evaluation or decoding: it is printable ASCII, without a variable or an escape. */
 export function isLiteral(value: string): boolean {
   return !/[$\\]|[^ -~]/.test(value);
 }

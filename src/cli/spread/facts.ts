@@ -12,7 +12,7 @@ export interface Facts extends OverrideInput, FileUse {
   readonly leftovers: readonly string[];
   /** The project's other containers on this host. */
   readonly containers: readonly ComposeContainer[];
-  /** The text of the present override; empty if there is none. */
+  /** The text of the existing Compose override file that `spread` has generated; empty if there is none. */
   readonly earlierOverride: string;
   /** What the last `spread` on this host has decided; null before the first. */
   readonly earlier: PlacementRecord | null;
@@ -30,7 +30,8 @@ export interface Facts extends OverrideInput, FileUse {
    */
   readonly incoming?: { readonly host: string; readonly sources: readonly string[] };
   /**
-   * The other project whose override `.env` lists, as after a rename of the directory; null unless that project has data.
+   * The name of another project, if `.env` lists that project's override file, as after a rename of the directory.
+   * Null unless that project has data.
    */
   readonly formerProject: string | null;
 }
@@ -42,7 +43,10 @@ export interface FileUse {
   readonly otherFiles: readonly string[];
   /** The files that `spread` would load although the project did not use them, and the user has not listed them. */
   readonly newFiles: readonly string[];
-  /** The user's override if it is loaded on a host that has never had the project. */
+  /**
+   * The user's Compose override file, if `spread` has found it in the directory rather than in `.env`, and this
+   * host has never had the project.
+   */
   readonly foundOverrides: readonly string[];
   /** The files other than `.env` from which containers have got variables. */
   readonly envFiles: readonly string[];

@@ -3,8 +3,9 @@
  * `.env` and the link `compose.spread.yaml` both lead to the project's directory of placements, which has these files:
  *
  * - `compose.spread.yaml`, the override that `.env` lists;
- * - `linked.yaml`, the same for the link. `scp -r` writes another host's file through the link, so it includes
- * - `only-on-HOST.yaml`, an empty file without which Compose fails;
+ * - `linked.yaml`, the link's target: the same override, plus an `include` of `only-on-HOST.yaml`;
+ * - `only-on-HOST.yaml`, which defines nothing and exists only on HOST. If `scp -r` writes another host's `linked.yaml`
+ *   through the link, the `include` makes Compose fail;
  * - `placement.json`, the record for the next `spread` and for the agent.
  */
 import { chmod, mkdir, readdir, readlink, rm, stat, symlink } from 'node:fs/promises';
@@ -33,7 +34,10 @@ export interface ProjectFiles extends FileList {
   /** The host's directory of placements. */
   readonly placements: string;
   readonly env: UserFile;
-  /** Where `compose.spread.yaml` leads; null if it is missing, or a file of 0.7.0 or from a copy. */
+  /**
+   * The target of the link `compose.spread.yaml`. Null if the link is missing, or is a regular file, as version 0.7.0
+   * or a copy of the directory leaves it.
+   */
   readonly link: string | null;
 }
 
@@ -154,7 +158,7 @@ async function writeLink(
   const hostFile = `only-on-${encodeURIComponent(placement.thisHost)}.yaml`;
   await writeFileAtomic(join(directory, hostFile), 'services: {}\n', { mode: 0o644 });
   const text = `${override}include: [${JSON.stringify(join(directory, hostFile))}] # fails on any other host\n`;
-  // It belongs to the project's user, whose `scp -r` would fail otherwise.
+  // Give linked.yaml to the project's user, whose `scp -r` would otherwise fail to write through the link.
   const linked: UserFile = {
     path: join(directory, LINKED_FILE),
     text: null,

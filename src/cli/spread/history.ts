@@ -56,7 +56,10 @@ export function recordOf(facts: Facts, writtenAtMs: number): PlacementRecord {
   };
 }
 
-/** Reconstructs the record for version 0.7.0, which wrote only an override; null without an override of this host. */
+/**
+ * Reconstructs the placement record from the Compose override file, which is all that version 0.7.0 wrote. Null if the
+ * file is not an override for this host.
+ */
 export function recordOfOverride(
   layout: Layout,
   { text, writtenAtMs }: StoredOverride,
@@ -98,7 +101,10 @@ function copiesOf(
     .map((source) => ({ source, identity: storage.sources.get(source)?.identity ?? '' }));
 }
 
-/** A service as the last `spread` knew it. After a rename, that is the service that had its data and has left the file. */
+/**
+ * A service's entry in the record of the last `spread`. For a renamed service, this is the entry that has the same data
+ * and whose key is no longer in the Compose file.
+ */
 export function formerService(facts: Facts, service: PlacedService): RecordedService | undefined {
   const recorded = facts.earlier?.services ?? [];
   const namesake = recorded.find(({ key }) => key === service.key);
@@ -117,7 +123,7 @@ export function placedElsewhere(facts: Facts, service: PlacedService): readonly 
   return isPlacedHere(facts.earlier, former) ? [] : former.hosts;
 }
 
-/** Whether the file has gained a service since the last `spread` and the last `up`, perhaps by a rename. */
+/** Whether this service was added to the Compose file, or renamed, since the last `spread` and the last `up`. */
 export function isNew({ earlier, containers }: Facts, { key }: PlacedService): boolean {
   const isRecorded = earlier?.services.some((each) => each.key === key && !each.hasLeft) === true;
   return !isRecorded && !containers.some(({ service }) => service === key);

@@ -47,7 +47,10 @@ export function moveNotices(facts: Facts): readonly string[] {
   });
 }
 
-/** The hosts on which a local service was placed before, according to this host's stored placement or else to theirs. */
+/**
+ * The hosts on which a local service was placed before, according to this host's stored placement, or else to the
+ * placements that the other hosts have stored.
+ */
 export function formerHosts(facts: Facts, service: PlacedService): readonly string[] {
   const recorded = placedElsewhere(facts, service);
   if (recorded.length > 0) return recorded;
@@ -128,7 +131,10 @@ function renameRisks(facts: Facts, service: PlacedService): readonly string[] {
     );
 }
 
-/** The data of the local services that have just left the file, with no container and no other user. */
+/**
+ * The data sources of local services that were just removed from the Compose file and have no container, except
+ * sources that another service mounts.
+ */
 function abandonedSources(facts: Facts): readonly string[] {
   const { placement, containers, earlier } = facts;
   if (earlier === null) return [];

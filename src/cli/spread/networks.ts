@@ -56,8 +56,8 @@ function isOfCluster(cluster: ClusterView, { name }: Network): boolean {
 }
 
 /**
- * The project's networks that named networks replace. A named network stays in use when its services come together on
- * one host, because it may have a policy.
+ * The project's networks that named networks replace. An existing named network stays in use even if all its services
+ * are now placed on one host, because it may have a policy.
  */
 export function replacementsOf(placement: Placement, cluster: ClusterView): readonly Replacement[] {
   return placement.networks.flatMap((original) => {

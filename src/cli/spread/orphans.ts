@@ -40,8 +40,8 @@ export function writtenMounts({ storage }: Facts, { mounts }: ComposeContainer):
 }
 
 /**
- * Refuses an orphan that may run on the data of a local service. A database's lock file does not keep out a second
- * server in another container.
+ * Returns a conflict for each orphan that runs, or would restart, on data that a local service writes too. A database's
+ * lock file does not keep out a second server in another container.
  */
 export function orphanConflicts(facts: Facts): readonly Conflict[] {
   const { placement, storage } = facts;

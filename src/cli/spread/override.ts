@@ -56,7 +56,7 @@ export function renderOverride(input: OverrideInput): string {
   const services = placement.services.flatMap((service) =>
     block(quote(service.key), [
       ...(service.isLocal ? labelLines(input, replaced, reserved, service) : remoteLines(placement, service)),
-      // `compose run` starts a container of a remote service here, so those services need the rest too.
+      // Remote services get DNS and network settings too, because `compose run` starts their containers here.
       ...dnsLines(input, replacements, service),
       ...block('networks', attachmentLines(placement, [...replaced, ...vacated], service)),
     ]),
@@ -162,7 +162,8 @@ function addressObstacle({ placement, cluster }: OverrideInput, service: PlacedS
       other !== service && [...namesOf(other), other.labels?.[SERVICE_LABEL]?.toLowerCase()].includes(name),
   );
   if (rival !== undefined) return `${rival.key} has that name too`;
-  // The label counts on all named networks, where another project's service could join the address.
+  // The service label applies on every named network of the container. On a network that is shared with other
+  // projects, their service of the same name would share the address.
   const shared = attachedNetworks(placement, service).find((network) => namedNetwork(cluster, network.name));
   return shared === undefined ? null : `other projects may use its name on the network ${shared.name}`;
 }

@@ -77,7 +77,7 @@ async function placeWithoutData(run: Spread): Promise<void> {
   await confirmRisks(context, plan.risks);
 
   if (await provideNetworks(run, plan)) {
-    // The networks now have addresses, and anything else may have changed during the wait.
+    // Plan again: the networks now have addresses, and anything else may have changed during the wait.
     const confirmed = plan.risks;
     files = await readProjectFiles(process.cwd(), terminal.environment);
     plan = planDespite(pending, await survey(run, files));

@@ -11,11 +11,14 @@ import { dataText, type Layout } from './storage.ts';
 
 export interface ReservationInput extends Layout {
   readonly cluster: ClusterView;
-  /** The services of other hosts whose image declares a volume for data, as far as this host has their images. */
+  /**
+   * The services on other hosts whose image declares a data volume. If this host lacks an image, the result of the
+   * last `spread` is used.
+   */
   readonly remoteImageData: readonly string[];
 }
 
-/** The networks of the services that have data on other hosts, as far as nothing on this host needs their names. */
+/** The reservable networks that are used by a service with data on another host. */
 export function networksToReserve(input: ReservationInput): readonly Network[] {
   return reservableNetworks(input).filter((network) =>
     usersOf(input.placement, network).some((service) => hasRemoteData(input, service)),
@@ -27,7 +30,7 @@ export function reservableNetworks(input: ReservationInput): readonly Network[] 
   return input.placement.networks.filter((network) => obstacleOf(input, network) === null);
 }
 
-/** Names the services with data that a start without the placement would still run here. */
+/** Warnings about the services with data on other hosts that Compose would still start here without the override. */
 export function reservationNotices(input: ReservationInput): readonly string[] {
   const { placement } = input;
   return enabledServices(placement).flatMap((service) => {

@@ -20,8 +20,8 @@ const SPREAD_ADVICE: string =
   "To return to plain Compose, run 'tsflannel spread --undo' on the host that has all services.";
 
 /**
- * Makes the project's reservations those of the plan. Returns a warning for each name that it could not reserve. `advice` is
- * for the user whose start a new reservation blocks.
+ * Creates and removes the project's reservations to match the plan. Returns a warning for each name that it could not
+ * reserve. `advice` is shown to a user when a new reservation makes Compose fail to start the project.
  */
 export async function updateReservations(
   docker: NetworkEngine,

@@ -1,6 +1,6 @@
 /**
- * Starts this host's services in waves, each once its dependencies hold. Local dependencies are awaited here
- * too: Compose would run a finished job again for every later wave that depends on it.
+ * Starts this host's services in waves, each once its `depends_on` conditions are met. Local dependencies are not
+ * left to Compose, which would run a finished job again for every later wave that depends on it.
  */
 import type { Applications } from '../../api/applications.ts';
 import { deadline } from '../../lib/async/deadline.ts';
@@ -27,7 +27,7 @@ export interface Starter {
 }
 
 export const POLL_MS = 1_000;
-/** How long to wait for a new service address, which never comes without a quorum or beyond the limits. */
+/** How long to wait for a new service address. None is ever assigned without a quorum, or once a limit is reached. */
 const ADDRESS_WAIT_MS = 10_000;
 
 /**
@@ -122,7 +122,10 @@ function timeoutError(
   );
 }
 
-/** Waits until DNS has the other hosts' containers and service addresses. nginx resolves a name only once. */
+/**
+ * Waits until DNS has the other hosts' containers and service addresses, because programs such as nginx resolve a
+ * name only once.
+ */
 async function awaitAddresses(starter: Starter, { placement, cluster }: Plan): Promise<void> {
   await starter.ask('catchUp', { scope: 'cluster' }, DEFAULT_WAIT_MS);
   const hasAddresses = async (): Promise<boolean> => {

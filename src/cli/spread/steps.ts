@@ -31,8 +31,8 @@ export async function confirmRisks(
 }
 
 /**
- * Creates the missing networks, or on a learner waits for them. Returns false if all were ready. `created` names those that
- * another host has just created.
+ * Creates the missing networks and waits until all are ready. A learner only waits. Returns false if all were ready
+ * already. `created` names the networks that another host has just created.
  */
 export async function provideNetworks(
   { context, docker, waitMs }: Spread,
@@ -54,8 +54,8 @@ export async function provideNetworks(
   if (missing.length === 0 && (await unready()).length === 0) return false;
 
   const commands = missing.map(creationCommand).join(' && ');
-  // While data has yet to move here, `spread` fails on every other host, so the advice is to create the networks
-  // directly.
+  // While a `--data-from` move to this host is pending, `spread` fails on every other host, so the advice is to
+  // create the networks directly.
   const onVoter =
     plan.incoming === undefined
       ? `Run the same "tsflannel spread" on a voter. If none of its hosts is a voter, run "${commands}" on a voter.`
@@ -88,7 +88,7 @@ export async function reserveAndStart(run: Spread, plan: Plan): Promise<void> {
   let warnings = await updateReservations(docker, plan);
   try {
     await startServices({ ...run, ask: context.ask.bind(context), remark }, plan);
-    // The project's containers have now left their original networks.
+    // Retry the failed reservations, now that the project's containers have left their original networks.
     if (warnings.length > 0) warnings = await updateReservations(docker, plan);
   } finally {
     for (const warning of warnings) remark(warning);
@@ -103,7 +103,10 @@ export async function writePlacement(run: Spread, plan: Plan, files: ProjectFile
   await writeFiles(plan, files, () => requireEffect(run, plan));
 }
 
-/** Throws unless plain Compose sees the plan, because it would otherwise start remote services here. */
+/**
+ * Throws unless the project as plain Compose reads it matches the plan. Otherwise Compose would start other hosts'
+ * services here.
+ */
 async function requireEffect({ docker }: Spread, plan: Plan): Promise<void> {
   const difference = deviation(plan, await docker.project());
   if (difference === null) return;

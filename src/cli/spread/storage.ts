@@ -96,12 +96,12 @@ function originOf(
   return path === undefined ? { type, source: name, driver, options } : { type: 'bind', source: path };
 }
 
-/** The directory that a volume with these options stands for. */
+/** The host directory that a volume's driver options bind-mount; undefined if they describe no bind mount. */
 export function boundPath({ o: flags = '', device }: MountFacts['options'] = {}): string | undefined {
   return device !== undefined && /\br?bind\b/.test(flags) ? resolve(device) : undefined;
 }
 
-/** Where a service has anonymous volumes, from its file or from its image. */
+/** The container paths of a service's anonymous volumes, declared in the Compose file or by its image. */
 export function anonymousTargets({ imageVolumes }: Storage, service: Service): readonly string[] {
   const declared = service.volumes.filter(({ type, source }) => type === 'volume' && source === undefined);
   const taken = declaredTargets(service);
@@ -158,7 +158,7 @@ export function realSource({ sources }: Storage, source: string): string {
   return sources.get(source)?.realPath ?? source;
 }
 
-/** Like `realSource`, and gives the directory of a volume that binds one. */
+/** Like `realSource`, but for a volume that bind-mounts a host directory, returns the real path of that directory. */
 export function locationOf(storage: Storage, source: string): string {
   return realSource(storage, boundPath(storage.sources.get(source)?.options) ?? source);
 }
@@ -190,7 +190,8 @@ function splitSources(writers: readonly Mount[], mounts: readonly Mount[]): read
 export function storageConflicts(layout: Layout): readonly Conflict[] {
   const enabled = allMounts(layout).filter(({ service }) => service.isEnabled);
   const writers = enabled.filter(({ holds }) => holds !== 'configuration');
-  // One service may generate the configuration of another.
+  // Configuration mounts count as users of a written source, because one service may generate the configuration of
+  // another.
   const written = new Set(writers.map(({ source }) => source));
   const users = enabled.filter(({ source }) => written.has(source));
   const conflicts = splitSources(writers, users).map((text) => ({
@@ -218,7 +219,8 @@ export function storageNotices(
   incoming: readonly string[] = [],
 ): readonly string[] {
   const mounts = allMounts(layout);
-  // What is left after `storageConflicts`: configuration, and the services of other profiles.
+  // Report the split sources that `storageConflicts` lets pass: configuration, and the mounts of services that
+  // are in an inactive profile or scaled to 0.
   const notices = splitSources(mounts, mounts).map((text) => `${text} Each host has its own copy.`);
   for (const service of localServices(layout.placement).filter(({ key }) => !existing.includes(key))) {
     const empty = mountsOf(layout, service)

@@ -18,8 +18,9 @@ interface Copy extends Pick<Container, 'name' | 'state' | 'stale'> {
 }
 
 /**
- * Whether a container belongs to another host's service, and was kept from starting by a reserved network name. Such a
- * container of a local service does not count, because it has inherited its predecessor's anonymous volumes.
+ * Whether a container belongs to a service placed on another host, and never started because `spread` has reserved its
+ * network's name (see reservations.ts). A blocked container of a local service does not count, because it has inherited
+ * its predecessor's anonymous volumes.
  */
 export function isLeftover(
   { service, hasRun, networks }: ComposeContainer,
@@ -55,7 +56,7 @@ function remoteCopies(facts: Facts, service: PlacedService): readonly Copy[] {
     host: node.name,
     isMisplaced: placedOn !== undefined,
   }));
-  // A learner gets no list of the containers outside the cluster's networks.
+  // A learner gets no list of the containers outside the cluster's networks, so it infers them from `alsoOn`.
   for (const { name, alsoOn: host } of cluster.isLearner ? listed : [])
     if (host !== undefined && !hostsOf(copies).includes(host))
       copies.push({ name, state: 'running', stale: false, host, isMisplaced: false });
@@ -68,8 +69,9 @@ export function strayContainers(facts: Facts, service: PlacedService): readonly 
 }
 
 /**
- * Refuses containers on the wrong host. Every host checks every service, not only its own: a learner cannot see other
- * hosts' containers on plain Docker networks, so a voter must find the conflict before it creates the named networks.
+ * The conflicts for containers that are on the wrong host. Every host checks every service, not only its own: a learner
+ * cannot see other hosts' containers on plain Docker networks, so a voter must find the conflict before it creates the
+ * named networks.
  */
 export function strayConflicts(facts: Facts): readonly Conflict[] {
   return facts.placement.services.flatMap((service) => serviceConflicts(facts, service));
@@ -104,7 +106,8 @@ function serviceConflicts(facts: Facts, service: PlacedService): readonly Confli
     text: `Service ${withHosts(service)} still has a container on ${stray.host}, with data in ${data}.`,
     fix: `Place ${service.key} on ${stray.host}, or ${moveAdvice(service, stray.host)}. If it is another application's, give this project another name.${goneAdvice([stray])}`,
   }));
-  // With `scale: 0`, the next `up` would remove a container, and orphan its anonymous volumes.
+  // A service placed elsewhere gets `scale: 0`, so the next `up` would remove its containers here, and orphan their
+  // anonymous volumes.
   if (leaving.length > 0)
     conflicts.push({
       text: `This host has containers of ${withHosts(service)}, which Compose would remove.`,

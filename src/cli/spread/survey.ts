@@ -113,8 +113,8 @@ function leftoversOf(
 }
 
 /**
- * The keys of the remote services whose only data is in a volume that their image declares. It fetches no image, because
- * those may be large, private or for another platform.
+ * The keys of the remote services whose only data is in a volume that their image declares. No image is fetched,
+ * because the images of remote services may be large, private or for another platform.
  */
 async function readRemoteImageData(
   images: Images,
@@ -127,7 +127,8 @@ async function readRemoteImageData(
     if (service.isLocal || dataText({ placement, storage }, service) !== undefined) continue;
     const volumes = await images.volumes(imageOf(placement, service));
     if (volumes === null) {
-      // No container uses the image here, so a prune may have removed it. The last `spread` may have seen its volumes.
+      // Fall back on what the last `spread` recorded. No container uses the image here, so a prune may have removed
+      // it since.
       if (record?.remoteImageData?.includes(service.key)) keys.push(service.key);
       continue;
     }
@@ -160,8 +161,8 @@ async function readFormerProject(files: ProjectFiles, name: string): Promise<str
 }
 
 /**
- * Asks which other hosts' stored placements assign them one of the local services. Skips services that run in
- * `containers`.
+ * Asks the agent which other hosts are assigned one of this host's services by their own stored placement. Skips
+ * services that run in `containers`.
  */
 export async function readClaims(
   { context, lacksAgent }: Spread,
@@ -174,7 +175,7 @@ export async function readClaims(
   try {
     return await context.ask('placements', { project: placement.name, services }, DEFAULT_WAIT_MS);
   } catch (error) {
-    // After an upgrade, the older agent runs until it is restarted.
+    // Assume no claims if the agent is too old for this request: after an upgrade, it runs until it is restarted.
     if (error instanceof TsflannelError && error.refusal.code === 'protocol-mismatch') return [];
     throw error;
   }
@@ -183,7 +184,7 @@ export async function readClaims(
 async function readPlacement(spread: Spread, files: FileList): Promise<Placement> {
   const { context, docker, assignments, thisHost } = spread;
   const enabled = await docker.project(withoutOverride(files));
-  // Profiles may exclude each other, or need files that only their users have.
+  // Loading all profiles at once may fail: they may exclude each other, or need files that only their users have.
   const whole = await docker.project({ ...withoutOverride(files), COMPOSE_PROFILES: '*' }).catch(() => null);
   if (whole === null)
     context.output.remark(

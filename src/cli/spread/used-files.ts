@@ -20,8 +20,8 @@ export async function readFileUse(
 ): Promise<FileUse> {
   const ownFiles = await existingPaths(files.files.map((file) => resolve(files.directory, file)));
   const containers = all.filter((container) => container.project === project);
-  // Compose updates the file labels only of containers that it recreates. For containers older than the last `spread`,
-  // the files that it stored are used instead.
+  // Compose updates the file labels only of containers that it recreates. So for containers older than the last
+  // `spread`, use the file list in that run's record instead of the labels.
   const recent = containers.filter(({ createdAtMs }) => createdAtMs > (record?.writtenAtMs ?? 0));
   const recorded = record?.files ?? [];
   const used = await existingPaths([
@@ -74,7 +74,8 @@ async function projectsFrom(
   const projects = new Set<string>();
   for (const container of containers) {
     const [first] = await existingPaths(userFiles(container));
-    // Renaming the directory renames the project, and its containers keep running on the same paths.
+    // Renaming the directory renames the project. The old project's containers keep running, but their labels name
+    // Compose files that no longer exist.
     const isRenamed = first === undefined && container.project === projectOfOverride(listedOverride);
     if (first === mainFile || isRenamed) projects.add(container.project);
   }

@@ -1,4 +1,4 @@
-/** Edits a file in a user's project as root: the file keeps its owner, its mode, its encoding and a link that leads to it. */
+/** Edits a file in a user's project as root, preserving its owner, mode and encoding, and any symlink to it. */
 import { isUtf8 } from 'node:buffer';
 import { lstat, realpath, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -12,8 +12,7 @@ export interface UserFile {
   /** The file's content; null if it does not exist. */
   readonly text: string | null;
   /**
-   * The encoding of a file that is not UTF-8. It serves for any code page, because Latin-1 reads and writes each byte
-   * unchanged.
+   * Set for a file that is not UTF-8. Latin-1 works for any code page, because it reads and writes each byte unchanged.
    */
   readonly encoding?: 'latin1';
   readonly mode: number;

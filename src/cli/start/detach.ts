@@ -1,8 +1,8 @@
 /**
- * `--detach`: runs the same command in a background process with a session of its own, and returns when the agent there
- * is ready or has failed. It sends its warnings, then the outcome, over Node's IPC channel. Secrets are handed over on
- * standard input, so that they are on no command line. If our systemd unit is installed, `init` and `join` then replace
- * the background process with the enabled service.
+ * `--detach`: runs the same command in a background process with a session of its own, and returns when the agent
+ * there is ready or has failed. The background process sends its warnings, then the outcome, over Node's IPC channel.
+ * Secrets are handed over on standard input, so that they are on no command line. If our systemd unit is installed,
+ * `init` and `join` then replace the background process with the enabled service.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -75,7 +75,10 @@ export interface DetachOptions {
   readonly token?: { readonly word: string; readonly text: string };
   /** The text of the credentials for `init`. Their source may be a pipe, which can be read only once. */
   readonly credentials?: string | undefined;
-  /** Options that replace the user's, so that the background process does not resolve a name again. */
+  /**
+   * Options with resolved addresses. They override the user's options, so that the background process does not
+   * resolve the host names again.
+   */
   readonly resolvedOptions?: readonly string[];
   /** Whether to replace the background agent with the systemd service once ready, if our unit is installed. */
   readonly becomesService: boolean;

@@ -42,8 +42,9 @@ export async function runInForeground<R extends Ready>(
 }
 
 /**
- * Limits the wait for the readers of this process's output. Other commands, and a start that is refused, wait without a
- * limit, but an agent has to run, stop and be restarted even while journald or another reader of its log hangs.
+ * Limits how long this process waits for stdout and stderr to drain. Other commands, and an agent that fails to
+ * launch, wait without a limit. But an agent has to run, stop and be restarted even while journald or another
+ * reader of its log hangs.
  */
 function limitWaitForReaders({ terminal }: Context): void {
   terminal.stdout.limitWait?.(READER_WAIT_MS_MAX);
@@ -79,7 +80,7 @@ async function supervise<R extends Ready>(
   const { log, runDir } = options;
   stop.whenRequested(interruptStart);
   const launcher = await context.deps.launcher();
-  // Like the agent's code, this loads native code that other commands do without.
+  // Imported lazily, like the agent itself, because these modules load native code that other commands do not need.
   const { descriptorStore } = await import('../../linux/systemd/descriptor-store.ts');
   const { startWatchdog } = await import('../../linux/systemd/watchdog.ts');
   const memoryLimits = await context.deps.memoryLimits();
@@ -92,7 +93,8 @@ async function supervise<R extends Ready>(
   running.ready.catch(() => undefined);
   running.stopped.catch(() => undefined);
   stop.whenRequested(async () => {
-    // The unit sends SIGINT to stop the agent, and SIGTERM to restart it.
+    // The systemd unit sends SIGINT to stop the agent, and SIGTERM to restart it. Stored file descriptors are kept
+    // only for a restart.
     if (stop.signal === 'SIGINT') descriptorStore.clear('all');
     await notify(log, 'STOPPING=1');
     await running.stop();
@@ -173,7 +175,7 @@ async function notify(log: Log, state: 'READY=1' | 'STOPPING=1'): Promise<void> 
 
 /** The time limit of a stop: a little less than the promised 5 s, because leaving the process takes time as well. */
 const STOP_MS_MAX = 4_500;
-/** How long an agent that has ended waits for the reader of each stream, within the rest of those 5 s. */
+/** How long an exiting agent waits for each of stdout and stderr to drain. Both waits fit in the rest of the 5 s. */
 const READER_WAIT_MS_MAX = 200;
 const SIGNALS = ['SIGTERM', 'SIGINT'] as const;
 

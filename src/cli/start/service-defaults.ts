@@ -55,8 +55,8 @@ export async function withServiceDocker(context: Context): Promise<Context> {
 }
 
 /**
- * The variables in the service's defaults file; none unless the service will run this host's agent. Most files set
- * nothing, which saves asking systemd.
+ * The variables in the service's defaults file; none unless the service will run this host's agent. systemd is
+ * queried only if the file sets a variable, which most files do not.
  */
 async function serviceVariables({ services, directories }: Context): Promise<Environment> {
   const variables = parseEnvironmentFile(await services.readDefaults());

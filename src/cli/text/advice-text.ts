@@ -6,15 +6,18 @@ const PROGRAMS =
   'tsflannel|systemctl|journalctl|docker|podman|kubectl|ufw|firewall-cmd|nft|ip6?tables[\\w-]*|nmcli|ip|sysctl|' +
   'modprobe|ethtool|chown|chmod|df';
 const COMMAND = `"(?:${PROGRAMS}) [^"\\n]+"`;
-/** Commands that follow each other, then their host, and the punctuation that a line break replaces. */
+/**
+ * Matches consecutive commands, an optional host after them ("here", "on db-1"), and the punctuation that a line break
+ * replaces.
+ */
 const SEQUENCE = new RegExp(
   `(${COMMAND}(?:,?(?: and)?(?: then)? ${COMMAND})*)( here| there| on (?:a )?[\\w.-]*\\w(?=[.,;](?: |$)))?[.,]?`,
   'g',
 );
 const INVITATION = /(?:\b[Rr]un|\bwith|:) $/;
 /**
- * Matches the text after a command that may move to the next line. A condition or a host must not, as it would be read
- * too late.
+ * Matches the text after a command if that text may move to the line below the command. A condition or a host name may
+ * not move, because the user would read it only after running the command.
  */
 const SEQUEL = /^(?:$|;| [A-Z"]| (?:and|then|or|which|so) )/;
 /** Matches a sentence that gives a command's purpose after it. */
@@ -27,8 +30,9 @@ const INCOMPLETE =
   /"(?:docker|podman) run |"(?:(?:docker|podman) stop|kubectl \w+|ip \w+ (?:add|delete)|tsflannel (?:member \w+mote|config set))"/;
 
 /**
- * Wraps advice beside `indent` columns, and puts its commands on lines of their own. Once one command has to stay in its
- * sentence, all later ones stay too, because a reader would take a command on its own line for the first step.
+ * Wraps advice, indented by `indent` columns, and puts its commands on lines of their own. Once one command has to stay
+ * in its sentence, all later ones stay too, because a reader would mistake a command on its own line for the first
+ * step.
  */
 export function adviceText(fix: string, indent = 0): string {
   const advice = fix.replace(PURPOSE_LAST, 'To $2, run $1.');

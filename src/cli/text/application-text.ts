@@ -1,4 +1,4 @@
-/** The text of `ps` and `connections`, and the selection by their argument. Pure. */
+/** Formats the output of `ps` and `connections`, and filters it by their argument. Pure. */
 import type {
   ApplicationHost,
   Applications,
@@ -218,7 +218,7 @@ export function whyHint(connections: readonly Connection[], restricted: boolean)
   ];
 }
 
-/** What the lists lack, and why. Hosts with the same note share it. */
+/** Notes on what is missing from the listing, and why. Hosts with the same note share one line. */
 export function hostNotes({ hosts, truncated }: Applications): readonly string[] {
   const notes = hosts.flatMap((host) => notesOf(host).map((note) => ({ note, name: host.name })));
   const lines = [...groupBy(notes, ({ note }) => note)].map(([note, all]) => `${hostNames(all)}: ${note}`);

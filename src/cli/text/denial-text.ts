@@ -12,7 +12,9 @@ import { count, duration, wrap } from './format.ts';
 
 const ROWS_MAX = 20;
 
-/** The denials of a network, project, service, container or host. Its containers may be gone. */
+/**
+ * The denials of the network, project, service, container or host that `text` names, even if its containers are gone.
+ */
 export function selectDenials({ denials = [], containers }: Applications, text?: string): readonly Denial[] {
   if (text === undefined) return denials;
   const addresses = new Set(selectContainers(containers, text).flatMap(addressesOf));

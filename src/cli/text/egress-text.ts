@@ -14,7 +14,10 @@ import { count, duration, wrap } from './format.ts';
 
 const ROWS_MAX = 20;
 
-/** The denials of a network, project, service, container or host. Its containers may be gone. */
+/**
+ * The denials of the network, project, service, container or host that `text` names. Denials are also matched by
+ * their own names, because the containers may be gone.
+ */
 export function selectEgressDenials(
   { egressDenials = [], containers }: Applications,
   text?: string,
@@ -57,7 +60,7 @@ function egressTable(denials: readonly EgressDenial[]): string {
   );
 }
 
-/** The suggested `--allow-to` for a network, written as comments, because the labels beside it are YAML. */
+/** The suggested `--allow-to` for a network, as YAML comments, because it is printed beside labels in YAML. */
 export function exceptionText(
   { network, allowTo, added }: EgressSuggestion,
   denials: readonly EgressDenial[],

@@ -21,7 +21,7 @@ import { forTerminal, PAINT, type Paint } from './paint.ts';
 
 export interface Sink {
   write(text: string): unknown;
-  /** Waits until all text is written, and returns the first error. A sink in memory does without. */
+  /** Waits until all text is written, and returns the first error. An in-memory sink omits this method. */
   flushed?(): Promise<Error | null>;
   /** From now on, `write` never waits for a reader, and `flushed` waits no longer than this. */
   limitWait?(ms: number): void;
@@ -120,7 +120,7 @@ export function failureDocument({ code, exitCode, text, fix }: UserError): { rea
   return { error: { code, exitCode, text, fix } };
 }
 
-/** The refusal to print for an error. An unexpected error is reported as a fault of the program or the system. */
+/** Converts anything thrown into the error to print. An unexpected error is reported as a bug or a file error. */
 export function userErrorOf(error: unknown): UserError {
   if (error instanceof TsflannelError) return error.refusal;
   if (isFileError(error)) return fileError(error);

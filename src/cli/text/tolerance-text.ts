@@ -1,4 +1,4 @@
-/** Why no voter may fail. Pure. */
+/** The note that explains why the cluster cannot tolerate the failure of a voter. Pure. */
 import type { RaftStatus } from '../../api/status.ts';
 import { shortList } from '../../lib/errors.ts';
 

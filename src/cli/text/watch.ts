@@ -1,4 +1,4 @@
-/** `--watch`: repeats a report until SIGINT, or until its reader has ended. */
+/** `--watch`: repeats a report until SIGINT, or until the program that reads the output has ended. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { TsflannelError } from '../../lib/errors.ts';
 import type { Context } from '../context.ts';
@@ -11,9 +11,9 @@ export interface WatchedReport extends Report {
 }
 
 /**
- * Reads and prints reports until SIGINT. A terminal always shows the newest report; elsewhere one is printed when more than
- * its fluctuating values has changed. If no agent responds, the error is printed in its place. `pauseMs` gives the pause after
- * a read that took `readMs`.
+ * Reads and prints reports until SIGINT. A terminal always shows the newest report. Other outputs get a report only
+ * when its `steady` part has changed. If no agent responds, the error is printed instead of the report. `pauseMs` gives
+ * the pause after a read that took `readMs`.
  */
 export async function watchReports(
   context: Context,

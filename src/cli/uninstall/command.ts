@@ -100,7 +100,8 @@ async function makePlan(context: Context, uninstaller: Uninstaller): Promise<Pla
   ]);
   const isBlocked = typeof departure !== 'string';
   rejectObstacles([
-    // A project's own steps save its data, so they come before the advice to remove containers.
+    // List spread Compose projects first: their fixes save their data, so they must precede the advice to remove
+    // containers.
     ...(await placementObstacles(context.root)),
     ...docker.obstacles,
     ...(isBlocked ? [departure] : []),

@@ -83,8 +83,8 @@ async function wasAlone({ deps, directories }: Context): Promise<boolean> {
 }
 
 /**
- * The obstacle of an only voter, which is usual when a whole cluster is removed in the wrong order; null if there are
- * other voters.
+ * The obstacle to leaving if this host is the only voter; null if there are other voters. It typically arises when a
+ * whole cluster is uninstalled and the voters go before the learners.
  */
 async function onlyVoterObstacle(context: Context): Promise<Obstacle | null> {
   const { data: members } = await context.ask('members', {});

@@ -1,4 +1,7 @@
-/** The directories that `down --purge` leaves: those of the placements, of subnet.env, and the run directory. */
+/**
+ * Removes the directories that `down --purge` leaves: the placements directory, the directory of subnet.env, and the
+ * run directory.
+ */
 
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -31,8 +34,8 @@ export async function placementObstacles(root: string): Promise<readonly Obstacl
 }
 
 /**
- * Removes these directories. Keeps a run directory of the user's choice if it has files, which may be other programs',
- * and returns a note then.
+ * Removes the run directory and, if they are empty, the directories of the placements and of subnet.env. Keeps a custom
+ * run directory that has files, which may belong to other programs, and returns a note that says so.
  */
 export async function removeDirectories(root: string, runDir: string): Promise<readonly string[]> {
   const placements = placementsDirectory(root);
@@ -43,8 +46,8 @@ export async function removeDirectories(root: string, runDir: string): Promise<r
   const isDefault = runDir === DEFAULT_RUN_DIR;
   const path = isDefault ? join(root, runDir) : runDir;
   const names = await entriesOf(path);
-  // These files describe rules that stay until the next boot. `down` has kept them on purpose, so they stay here
-  // too.
+  // Keep found.json and observed.json if `down` has kept them: they describe firewall rules that stay until the next
+  // boot.
   const records = names.includes(FOUND_FILE) ? [FOUND_FILE, OBSERVED_FILE] : [];
   const spent = names.filter((name) => !records.includes(name));
   if (!isDefault && spent.length > 0)

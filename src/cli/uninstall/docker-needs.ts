@@ -1,4 +1,4 @@
-/** Finds the files of Docker's unit with which Docker would not start once tsflannel is gone. Pure. */
+/** Finds the unit files and drop-ins that would keep Docker from starting once tsflannel is uninstalled. Pure. */
 import { basename } from 'node:path';
 import type { UnitFile } from '../../runtime/startup/docker-unit.ts';
 import { environmentFilePath, sectionLines, serviceSetting } from '../../runtime/startup/drop-in.ts';
@@ -24,18 +24,21 @@ const TAKES_TEXT = /^(?:echo|printf|logger|ip6?tables(?:-\w+)?|nft|dockerd)$/;
 /** The settings by which Docker fails without the service, or stops together with it. */
 const DEPENDENCY = /^(?:Requires|Requisite|BindsTo|PartOf)\s*=(?:.*\s)?tsflannel\.service(?:\s|$)/;
 /**
- * Matches a condition or assertion on a path that is not negated. One with "|" counts, because its alternatives may
- * fail as well.
+ * Matches a non-negated condition or assertion on a path. A triggering condition ("|") matches too, because its
+ * alternatives may fail as well.
  */
 const PATH_CHECK = /^(?:Condition|Assert)(?:Path|File|Directory)\w+\s*=\s*\|?\s*([/%].*)$/;
 /** A shell's expansion that allows for a missing variable, such as `${FLANNEL_MTU:+--mtu=$FLANNEL_MTU}`. */
 const GUARDED = /\$+\{\w+:?[+-][^}]*\}/g;
-/** Matches the variables with the lease's values. A variable with whole options is harmless, because it expands to nothing. */
+/**
+ * Matches the variables of subnet.env that hold a value of the lease. A variable that holds whole options is not
+ * matched: when unset, it expands to nothing and leaves no option without its value.
+ */
 const LEASE_VARIABLE = /(?<=\$\{?)FLANNEL_(?:IPV6_)?(?:SUBNET|NETWORK|MTU|IPMASQ)\b/g;
 
 /**
- * An obstacle for each file of Docker's unit that needs something of `loss`. `files` are those that stay, in the order
- * in which systemd applies them.
+ * An obstacle for each file of Docker's unit that depends on something in `loss`. `files` are the unit's files that
+ * remain after the uninstall, in the order in which systemd applies them.
  */
 export function dropInObstacles(files: readonly UnitFile[], loss: Loss): readonly Obstacle[] {
   const texts = files.map(({ text }) => text);
@@ -49,7 +52,9 @@ export function dropInObstacles(files: readonly UnitFile[], loss: Loss): readonl
   });
 }
 
-/** What Docker would lack because of `text`, which is one of the unit's `texts`. */
+/**
+ * Names a dependency of the unit file `text` that the uninstall removes, if any. `texts` are all of the unit's files.
+ */
 function needOf(text: string, texts: readonly string[], loss: Loss): string | undefined {
   // A later file may have discarded a setting.
   const inForce = (name: string): readonly string[] =>
@@ -91,7 +96,7 @@ function needOf(text: string, texts: readonly string[], loss: Loss): string | un
   return variable && `${variable} from subnet.env`;
 }
 
-/** Whether a setting's failure fails the unit. systemd ignores that of a setting that begins with "-". */
+/** Whether a setting's failure fails the unit. systemd ignores the failure if the value begins with "-". */
 function isRequired(value: string): boolean {
   return !/^[@:+!]*-/.test(value);
 }

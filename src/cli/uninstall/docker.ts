@@ -57,7 +57,7 @@ export async function surveyDocker(
   const ofCluster = networks.filter((network) => isOwn(network) || isIn(network, ranges));
   const inUse = ofCluster.filter(({ containers }) => containers.length > 0);
   const recorded = [...ranges, ...former];
-  // After a purge nothing records the cluster's network, but most clusters have the default one.
+  // After a purge nothing records the cluster's network, so assume the default network, which most clusters have.
   const ofDocker0 = recorded.length > 0 ? recorded : [toCidr(DEFAULT_NETWORK)];
   const kept = networks.filter(
     (network) =>
@@ -96,7 +96,7 @@ async function findNetworks(
   runtime: Runtime,
 ): Promise<readonly EngineNetwork[] | Obstacle> {
   const unknown = 'so its networks and containers are unknown';
-  // A connection would make systemd start a stopped Docker.
+  // Check the runtime's state before connecting, because a connection would make systemd start a stopped Docker.
   const condition = await engineCondition(context.terminal.environment);
   if (condition === 'missing') return [];
   if (condition === 'stopped')
@@ -118,7 +118,10 @@ async function findNetworks(
   }
 }
 
-/** The ranges in which a member's containers belong to the cluster, as in the check of `leave`. None once it has left. */
+/**
+ * The address ranges whose containers belong to the cluster, as in the check of `leave`. Empty once this host has left
+ * the cluster.
+ */
 async function readClusterRanges(dataDir: string): Promise<readonly Cidr[]> {
   const cache = await readLeaseCache(join(dataDir, LEASE_CACHE_FILE));
   const copy = parseSubnetFile((await readSubnetFile(join(dataDir, SUBNET_FILE_COPY))) ?? '');
@@ -194,7 +197,7 @@ export async function removeNetworks(context: Context, plan: DockerPlan): Promis
   try {
     using client = await connect(context);
     const driver = networkDriver(client, await readEngineInfo(client));
-    // The agent may have created another one since the plan was made.
+    // List the networks again, because the agent may have created one since the plan was made.
     const networks = (await readNetworks(client, 'all')).filter(isOwn);
     for (const network of networks) {
       if (network.containers.length > 0) throw new EngineError(`new containers use ${network.name}`);

@@ -1,4 +1,4 @@
-/** The obstacles to `uninstall` among the host's units and beside the installer's program. */
+/** Finds obstacles to `uninstall` in the host's systemd units and in the installation directory. */
 import { existsSync } from 'node:fs';
 import { access, constants, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -7,7 +7,10 @@ import type { Obstacle } from './plan.ts';
 
 /** The timer that repeats `join`. It is the user's own unit, named as in docs/guides/unattended.md. */
 const JOIN_TIMER = 'tsflannel-join.timer';
-/** What deploy/install.sh creates beside its releases, and how it names those. */
+/**
+ * The files that deploy/install.sh creates beside its release directories, and the pattern of those directories'
+ * names.
+ */
 const INSTALLER_FILES = ['current', 'current.new', '.work'];
 const RELEASE_NAME = /^\d.*-[0-9a-f]{12}$/;
 

@@ -1,4 +1,4 @@
-/** Removes the service and the program from the real host, with the code of `service uninstall` and with the installer. */
+/** The real Uninstaller: removes the service as `service uninstall` does, and the program by running install.sh. */
 import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import type { TeardownResult } from '../../agent/control/local-api.ts';
@@ -65,8 +65,8 @@ function keptFile(path: string): string {
 }
 
 /**
- * Has the installer remove the program. From here on this process ignores interruptions, as the installer does: no program
- * would be left to repeat the command.
+ * Removes the program by running install.sh. From here on this process ignores SIGHUP, SIGINT and SIGTERM, as the
+ * installer does: after an interruption, no program would be left to repeat the command.
  */
 async function runInstaller(release: string, prefix: string): Promise<readonly string[]> {
   for (const signal of SIGNALS) process.on(signal, () => undefined);

@@ -1,4 +1,7 @@
-/** Tells from the program's place how it was installed, and how the user removes one that is not the installer's. Pure. */
+/**
+ * Tells from the program's directory how it was installed, and how to remove it if deploy/install.sh did not install
+ * it. Pure.
+ */
 import { dirname } from 'node:path';
 import { shellWord } from '../../lib/text/shell-word.ts';
 
@@ -20,12 +23,16 @@ export interface ProgramPlace {
 }
 
 const PACKAGE_DIRECTORY = '/usr/lib/tsflannel';
-/** Matches a release's directory, as deploy/install.sh lays it out. A prefix has only these characters. */
+/**
+ * Matches a release's directory, as deploy/install.sh lays it out, and captures the installation prefix, which can have
+ * only these characters.
+ */
 const RELEASE_DIRECTORY = /^([\w./-]+)\/lib\/tsflannel\/\d[^/]*$/;
 const NPM_DIRECTORY = /^(.+)\/lib(?:64)?\/node_modules\/tsflannel$/;
 
 export function installationAt({ directory, node, isRelease, hasPackagedUnit }: ProgramPlace): Installation {
-  // The image has the Debian package's program without its unit. Signs of a container would also match a host in LXC.
+  // The container image has the Debian package's program but not its systemd unit, so the unit tells them apart. A
+  // check for running in a container would also match a host in LXC.
   if (directory === PACKAGE_DIRECTORY) return { kind: hasPackagedUnit ? 'debian' : 'image', directory };
 
   const [, prefix] = RELEASE_DIRECTORY.exec(directory) ?? [];
@@ -36,7 +43,7 @@ export function installationAt({ directory, node, isRelease, hasPackagedUnit }: 
   return { kind: 'npm', directory, prefix: npmPrefix === dirname(dirname(node)) ? null : npmPrefix };
 }
 
-/** The step that is left to the user; none for the installer's program, which `uninstall` removes. */
+/** Tells the user how to remove the program; empty if install.sh installed it, because `uninstall` then removes it. */
 export function programStays(installation: Installation): readonly string[] {
   switch (installation.kind) {
     case 'archive':

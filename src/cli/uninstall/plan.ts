@@ -5,7 +5,7 @@ import type { Runtime } from '../../runtime/runtime.ts';
 import { count } from '../text/format.ts';
 import type { Installation } from './installation.ts';
 
-/** A reason not to begin, and the step that removes it. */
+/** A condition that blocks the uninstall, and how to fix it. */
 export interface Obstacle {
   readonly text: string;
   readonly fix: string;
@@ -18,7 +18,7 @@ export interface DockerPlan {
   readonly runtime: Runtime;
   /** The networks that tsflannel has created. */
   readonly networks: readonly EngineNetwork[];
-  /** What stays in the runtime, each with its step. */
+  /** A note for each network that is kept, with instructions for removing or moving it. */
   readonly stays: readonly string[];
 }
 
@@ -50,7 +50,8 @@ export function planText({ departure, dataDir, docker, installation }: Plan): st
     'Uninstalling tsflannel will:',
     ...steps.map((step) => `  - ${step}`),
     `Containers and volumes stay, and ${docker.runtime.name} is not restarted.`,
-    // Printed in advance: once the data is deleted, a repeated command cannot tell these networks from the user's own.
+    // List the kept networks in advance: once the data is deleted, a second `uninstall` cannot tell them from the
+    // user's other networks.
     ...docker.stays,
   ].join('\n');
 }

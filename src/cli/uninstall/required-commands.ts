@@ -1,4 +1,7 @@
-/** Splits an Exec line of a unit into the commands whose failure may fail it. It reads `sh -c` scripts, but no files. Pure. */
+/**
+ * Finds the commands in a systemd unit's Exec line whose failure may fail that line. Parses inline `sh -c` scripts,
+ * but reads no script files. Pure.
+ */
 
 /** A program and its arguments, without their quotes. */
 export type Command = readonly string[];
@@ -6,11 +9,11 @@ export type Command = readonly string[];
 const QUOTED = /"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'/g;
 const TOKEN = new RegExp(`(?:${QUOTED.source}|\\\\.|[^\\s;&|()\`])+|\\|\\||[;&|()\`]`, 'g');
 const OPERATOR = /^[;&|()`]/;
-/** The word before a script. */
+/** Matches the word that precedes an inline script: `eval`, or a shell option such as `-c` or `-ec`. */
 const BEFORE_SCRIPT = /^(?:-[a-z]*c[a-z]*|eval)$/;
 /** A command substitution between double quotes. */
 const SUBSTITUTION = /(?<=\$\(|`)[^()`]+/g;
-/** The end of a list that succeeds whatever has failed before. */
+/** Matches an ending such as `|| true`, which makes a command list succeed whatever has failed before. */
 const FALLBACK = /\|\| (?:(?:\S*\/)?true|:|exit 0|(?:echo|logger) [^&|]*)$/;
 /** The builtins whose failure ends a shell at once. */
 const FATAL_BUILTINS = ['exec', '.'];

@@ -42,7 +42,7 @@ export async function leaveProject(context: Context): Promise<void> {
 
   await disableCompose(files, project);
   if (plan.containers.length > 0) {
-    // Once a container is gone, nothing tells what its anonymous volumes were for.
+    // List the anonymous volumes first: once a container is gone, nothing shows what they were for.
     output.remark([`Removing ${plan.containers.join(', ')}.`, ...anonymousLines(plan)].join('\n'));
     await removeContainers(docker, plan.containers);
   }

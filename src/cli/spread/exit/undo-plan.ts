@@ -49,7 +49,7 @@ export function planUndo(facts: UndoFacts): UndoPlan {
   const outdated = containers.filter(isOutdated).map(({ service }) => service);
   const recreated = keysOf(placement.services).filter((key) => outdated.includes(key));
 
-  // Planned for one host and no cluster, `spread` equals plain Compose, so this plan shows how mounts, ports and files
+  // Plan a `spread` for one host and no cluster, which equals plain Compose, to learn how mounts, ports and files
   // change.
   const services = placement.services.map((service) =>
     recreated.includes(service.key) ? { ...service, isEnabled: true } : service,
@@ -103,8 +103,8 @@ function placementConflicts(facts: Facts): readonly Conflict[] {
 }
 
 /**
- * Refuses each other host that has a container or a placement of the project. A placement counts, because `docker
- * compose up` would start its outdated copy.
+ * A conflict for every other host that has a container or a placement of the project. A placement counts, because
+ * `docker compose up` on that host would start an outdated copy of the project.
  */
 function hostConflicts(facts: Facts): readonly Conflict[] {
   const { placement, claims, unreachableHosts } = facts;

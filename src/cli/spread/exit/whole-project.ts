@@ -65,7 +65,7 @@ async function readMemberName(context: Context): Promise<string | null> {
   }
 }
 
-/** Refuses a directory that was renamed or copied, because its `.env` then lists another project's placement. */
+/** Throws if the project directory was renamed or copied, because its `.env` then lists another project's placement. */
 async function requireSameProject(files: ProjectFiles, name: string): Promise<void> {
   const listed = projectOfOverride(files.listedOverride ?? '');
   if (listed === undefined || listed === name || !(await hasStoredFiles(files, listed))) return;

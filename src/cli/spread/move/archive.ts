@@ -1,6 +1,7 @@
 /**
  * Follows the headers of a tar archive, to count its content and to tell whether it is complete. It extracts nothing.
- * Extractors accept an archive that is cut off between two entries, and a file's own zeros look like the end marker. Pure.
+ * Simpler checks fail: extractors accept an archive that is cut off between two entries, and zeros in a file look
+ * like the end marker. Pure.
  */
 const BLOCK_BYTES = 512;
 const END_BLOCKS = 2;

@@ -13,7 +13,9 @@ import { type Arrival, pairsOf } from './mounts.ts';
 import type { RemoteContainer } from './old-host.ts';
 import { MANUAL_WAY } from './uses.ts';
 
-/** The local services that this host does not have yet. `pending` names those of an unfinished move. */
+/**
+ * The services that are to run on this host and are not here yet. `pending` names the services of an unfinished move.
+ */
 export function arrivingServices(facts: Facts, pending: readonly string[]): readonly PlacedService[] {
   return localServices(facts.placement).filter(
     (service) =>
@@ -30,12 +32,15 @@ function hasContainer({ containers }: Facts, { key }: PlacedService): boolean {
   return containers.some(({ service }) => service === key);
 }
 
-/** Refuses to replace the data of a service that this host's placement already has, while another host has its container. */
+/**
+ * The conflicts for services with data that are already placed on this host, but whose container is on another host.
+ * That container's data may be outdated, so it must not replace the data here.
+ */
 export function placedConflicts(facts: Facts, pending: readonly string[]): readonly Conflict[] {
   return localServices(facts.placement).flatMap((service) => {
     const [stray] = strayContainers(facts, service);
     if (stray === undefined || dataText(facts, service) === undefined) return [];
-    // With a container here too, `spread` reports a second copy.
+    // Skip a service that has a container here too, because `spread` reports that as a second copy.
     if (pending.includes(service.key) || hasContainer(facts, service) || !isPlaced(facts, service)) return [];
     return {
       text: `Service ${service.key} is already placed on this host, so the data of ${stray.name} on ${stray.host} may be outdated.`,
@@ -64,7 +69,7 @@ export function arrivalsOf(
   });
 }
 
-/** The arrivals with data and those that share it, in the order in which to stop them: clients first. */
+/** The arrivals that have data or mount another arrival's data, in the order in which to stop them: clients first. */
 export function movingArrivals(facts: Facts, arrivals: readonly Arrival[]): readonly Arrival[] {
   const withData = arrivals.filter(({ service }) => dataText(facts, service) !== undefined);
   const origins = pairsOf(facts, withData).map(({ from }) => from.source);
@@ -95,7 +100,10 @@ export function missingConflict(host: string, services: readonly string[]): Conf
   };
 }
 
-/** The arriving services with data whose container the old host lacks. With `--yes`, they would otherwise start empty. */
+/**
+ * The arriving services that have data but no container on the old host. Unless the move is refused, `--yes` would
+ * start them without their data.
+ */
 export function missingServices(
   facts: Facts,
   host: string,

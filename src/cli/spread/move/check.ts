@@ -35,9 +35,9 @@ import { prematureConflicts, writerConflict } from './uses.ts';
 /** The arguments and state of one `spread --data-from` command. */
 export interface Mover extends Spread {
   readonly oldHost: OldHost;
-  /** The time of this attempt, as a part of names. */
+  /** The timestamp of this attempt, used in the names of staging copies and of older data that is kept. */
   readonly stamp: string;
-  /** The sizes of the old host's volumes and directories that were asked for so far; null if it does not tell. */
+  /** Cache of the sizes of the old host's volumes and directories. A size is null if it could not be measured. */
   readonly sizes: Map<string, number | null>;
 }
 
@@ -104,8 +104,8 @@ export async function checkMove(run: Mover): Promise<Checked> {
 }
 
 /**
- * The facts with the containers that an earlier attempt has created here counted as leftovers, since they have never
- * run.
+ * Returns `facts` with the containers that an earlier attempt created here, but never started, moved from `containers`
+ * to `leftovers`.
  */
 function withoutUnstarted(facts: Facts, move: PendingMove): Facts {
   const unstarted = facts.containers.filter(
@@ -129,7 +129,10 @@ function pendingConflicts(
   return servicesOf(move).every((key) => keysOf(arriving).includes(key)) ? [] : [unfinishedConflict(move)];
 }
 
-/** Logs in, and makes sure that this is another host of the cluster. Null if the host of `pending` is no member any more. */
+/**
+ * Logs in to the old host, checks that it is another host of this cluster, and describes it. Null if the old host of
+ * `pending` is no longer a member.
+ */
 async function reachSource(run: Mover, facts: Facts, pending: PendingMove | null): Promise<Source | null> {
   const { context, oldHost } = run;
   const { data: members } = await context.ask('members', {}, DEFAULT_WAIT_MS);
@@ -146,7 +149,7 @@ async function reachSource(run: Mover, facts: Facts, pending: PendingMove | null
   let host = facts.cluster.containers.find(
     ({ id }) => id && containers.some((each) => each.id.startsWith(id)),
   )?.node.name;
-  // A learner does not see the containers outside the cluster's networks.
+  // Fall back to the SSH server's address, because a learner does not see containers outside the cluster's networks.
   if (host === undefined && facts.cluster.isLearner) {
     const address = await oldHost.address();
     host = members.find(

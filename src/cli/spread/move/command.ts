@@ -5,7 +5,7 @@
  * 1. Check, ask, get the images, and create the networks (check.ts).
  * 2. Stop the old containers, and copy their data into staging directories (take-over.ts).
  * 3. Remove the old containers. A stopped container with `restart: always` would return at a boot.
- * 4. Rename the copies into place, while plain Compose fails (install.ts).
+ * 4. Rename the copies into place. Meanwhile a line in the override file makes plain Compose fail (install.ts).
  * 5. Write the placement, delete the record of the move, and start.
  */
 import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
@@ -58,7 +58,7 @@ export async function placeWithData(spread: Spread, destination: string): Promis
   await provideImages(run, shown);
   await provideNetworks(run, shown.plan, await createOnOldHost(run, shown));
 
-  // The networks now have addresses, and anything else may have changed during the wait.
+  // Check again, because the networks now have addresses, and anything else may have changed during the wait.
   const checked = await checkMove(run);
   await confirmRisks(context, risksOf(checked), risksOf(shown));
   if (checked.move === null) await startWithoutMove(run, checked);
@@ -106,7 +106,7 @@ async function provideImages({ docker }: Mover, { plan, files, move }: Checked):
   }
 }
 
-/** Has the old host create the networks that a learner cannot, and returns the names of those that it did create. */
+/** Has the old host create the networks that this host, as a learner, cannot. Returns the names of those created. */
 async function createOnOldHost(
   { context, oldHost }: Mover,
   { plan, move }: Checked,

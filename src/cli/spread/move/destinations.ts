@@ -1,4 +1,4 @@
-/** Looks at the places on this host that a move would fill. */
+/** Resolves and checks the destinations of a move: the volumes and directories on this host that receive the data. */
 import { lstat, readFile, realpath, statfs } from 'node:fs/promises';
 import { basename, dirname, isAbsolute, join } from 'node:path';
 import { groupBy } from '../../../lib/collections/group-by.ts';
@@ -139,7 +139,7 @@ async function readMountPoints(): Promise<readonly string[]> {
   return lines.map((line) => (line.split(' ')[4] ?? '').replace(/\\([0-7]{3})/g, unescaped));
 }
 
-/** Finds those of this host's `containers` that use a destination. */
+/** Returns a conflict for each destination that is mounted by any of this host's `containers`. */
 export async function userConflicts(
   site: Site,
   parts: readonly Part[],

@@ -1,6 +1,7 @@
 /**
- * Extracts an archive of the old host into a staging directory with this host's GNU tar. That program writes nothing
- * outside an empty directory: it rejects names with `..`, strips leading slashes, and creates outward links last.
+ * Extracts an archive from the old host into a staging directory with this host's GNU tar. If that directory starts
+ * empty, GNU tar writes nothing outside it: it rejects names with `..`, strips leading slashes, and creates symlinks
+ * that point outside last.
  */
 import { spawn } from 'node:child_process';
 import { readdir } from 'node:fs/promises';
@@ -30,8 +31,8 @@ export async function hasGnuTar(): Promise<boolean> {
 }
 
 /**
- * Extracts an archive of one directory into the empty directory `staging`, and returns the path of that directory.
- * Throws ExtractionFailed, or the error of `archive`.
+ * Extracts an archive of one directory into the empty directory `staging`, and returns the extracted directory's path.
+ * Throws ExtractionFailed, or the error from reading `archive`.
  */
 export async function extract(
   archive: AsyncIterable<Buffer>,
@@ -45,7 +46,7 @@ export async function extract(
   let readError: unknown;
   tar.stderr.setEncoding('utf8').on('data', (text: string) => {
     complaint = (complaint + text).slice(0, REASON_LENGTH_MAX);
-    // After an error such as a full disk, tar would read the rest of the archive.
+    // Kill tar after an error such as a full disk, or it would go on to read the rest of the archive.
     if (complaint.includes('\n') && /: (Cannot|Wrote only) /.test(complaint)) tar.kill();
   });
 
@@ -56,11 +57,11 @@ export async function extract(
         yield chunk;
       }
     } catch (error) {
-      // A failed write is thrown into this loop too.
+      // A failed write to tar is thrown into this loop too, and must not count as a read error.
       if (!tar.stdin.destroyed) readError = error;
     }
   }
-  await pipeline(counted, tar.stdin).catch(() => undefined); // tar's own end tells why a write has failed
+  await pipeline(counted, tar.stdin).catch(() => undefined); // tar's exit status and stderr explain a failed write
   const outcome = await ended;
 
   if (readError instanceof MalformedArchive)

@@ -1,4 +1,7 @@
-/** Puts the complete copies in place by renaming them. Each step can be repeated after a crash. */
+/**
+ * Installs the data that a move has finished copying, by renaming each copy to its destination. Each step can be
+ * repeated after a crash.
+ */
 import { mkdir, mkdtemp, opendir, rename } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { isAnonymousVolume } from '../../../runtime/containers/data-mounts.ts';
@@ -36,7 +39,8 @@ export async function installCopies(run: Mover, journal: Journal): Promise<void>
     paths.push(path);
   }
 
-  // An anonymous volume is created with its container, and filled from the image.
+  // Create the containers that have anonymous volumes first: Docker creates such a volume only with its container, and
+  // fills it from the image.
   const anonymous = move.parts.filter(({ kind }) => kind === 'anonymous');
   const services = [...new Set(anonymous.map(({ service }) => service))];
   if (services.length > 0) {
@@ -64,8 +68,8 @@ export async function requireUnusedDestinations({ site, plan, move }: Journal): 
 }
 
 /**
- * Writes the new override with a line that makes Compose fail unless GUARD_VARIABLE is set, so that only the move can
- * create containers meanwhile.
+ * Writes the new Compose override file with a line that makes Compose fail unless GUARD_VARIABLE is set, so that only
+ * the move can create containers meanwhile.
  */
 async function writeGuardedOverride({ plan, files }: Journal): Promise<void> {
   const path = overridePath(files, plan.placement.name);
@@ -93,7 +97,9 @@ async function anonymousPath(docker: Docker, project: string, { service, target 
   return volume.Mountpoint;
 }
 
-/** Renames a part's copy to `path` unless it is there. `vacate` moves away what is in the way. */
+/**
+ * Renames a part's copy to `path` unless it is already there. `vacate` moves existing data at `path` out of the way.
+ */
 async function putInPlace(
   journal: Journal,
   part: Part,

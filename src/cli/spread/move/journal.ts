@@ -1,4 +1,4 @@
-/** A move that is under way, and its record on the disk. */
+/** A move of a project's data that is in progress, and its record on disk. */
 import type { ProjectFiles } from '../files.ts';
 import type { Plan } from '../plan.ts';
 import type { Site } from './destinations.ts';
@@ -30,7 +30,7 @@ export class Journal {
     this.#move = move;
   }
 
-  /** Deletes the staged data. The record stays if an earlier attempt has already put a part in place. */
+  /** Deletes the staged data, and the record too unless an earlier attempt has already installed part of the data. */
   async cancel(): Promise<void> {
     if (!isGuarded(this.plan))
       return await discardMove(this.site.docker, this.files.placements, this.plan.placement.name, this.#move);

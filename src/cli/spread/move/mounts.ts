@@ -45,7 +45,7 @@ export function pairsOf(facts: Facts, arrivals: readonly Arrival[]): readonly Pa
   );
 }
 
-/** A service's data, and the local volumes that it only reads and that this host lacks. */
+/** The mounts to copy for a service: its data mounts, and its read-only data volumes that this host lacks. */
 function wantedMounts(facts: Facts, service: PlacedService): readonly Mount[] {
   if (isPerHost(service)) return [];
   const readOnly = mountsOf(facts, service).filter(

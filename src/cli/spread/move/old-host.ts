@@ -1,4 +1,6 @@
-/** What a move asks of the old host. Everything but a few optional facts comes from its Docker. */
+/**
+ * The queries and commands that a move sends to the old host over SSH. All but a few optional ones use its Docker API.
+ */
 import type { Readable } from 'node:stream';
 import { deadline } from '../../../lib/async/deadline.ts';
 import { shellWord } from '../../../lib/text/shell-word.ts';
@@ -31,13 +33,13 @@ const DIRECTORY_MODE = 2 ** 31;
 export interface RemoteContainer extends ComposeContainer {
   readonly id: string;
   readonly startedAt: string;
-  /** The paths that it has as volumes without a source, mostly from its image. */
+  /** The container paths that are declared as volumes without a source, mostly by the image's `VOLUME` instructions. */
   readonly imageVolumes: readonly string[];
 }
 
 export interface Engine {
   readonly id: string;
-  /** Its clock, in seconds. */
+  /** The current time on the old host, in seconds since the Unix epoch. */
   readonly now: number;
   readonly rootDirectory: string;
 }
@@ -132,8 +134,8 @@ export class OldHost {
   }
 
   /**
-   * The writable mounts of all running containers, and the paths of the `origins`. Symbolic links are resolved as far as
-   * the SSH user may read them.
+   * The writable mounts of all running containers, and the host paths of `origins` (volume names or paths). Symbolic
+   * links are resolved as far as the SSH user may read them.
    */
   async writers(
     origins: readonly string[],
@@ -158,7 +160,7 @@ export class OldHost {
 
   async isDirectory(id: string, target: string): Promise<boolean> {
     const found = await this.#pathStatus(id, target);
-    // Docker resolves all links at once.
+    // One more lookup is enough, because Docker's `linkTarget` is the end of the whole chain of symbolic links.
     const { mode } = found.linkTarget === '' ? found : await this.#pathStatus(id, found.linkTarget);
     return mode >= DIRECTORY_MODE;
   }
@@ -216,7 +218,7 @@ export class OldHost {
 
   /** A directory of a container as a tar archive, whose first entry is that directory. */
   archive(id: string, target: string, signal: AbortSignal): Promise<Readable> {
-    // The final slash makes Docker follow a link of the image, as it does when it mounts.
+    // The final slash makes Docker follow `target` if it is a symbolic link in the image, as Docker does for a mount.
     return this.#api.send(archivePath(id, `${target}/`), { isSeparate: true, signal });
   }
 

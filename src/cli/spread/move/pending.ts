@@ -7,7 +7,7 @@ import { keysOf } from '../project.ts';
 import { MOVING_GUIDE } from '../storage.ts';
 import type { PendingMove } from './record.ts';
 
-/** The variable with which Compose gets past `GUARD_LINE`. Only the move sets it. */
+/** The environment variable that lets Compose run despite `GUARD_LINE`. Only the move sets it. */
 export const GUARD_VARIABLE = 'TSFLANNEL_MOVING';
 /** A line of the override that makes plain Compose fail while only a part of the data is in place. */
 export const GUARD_LINE: string = `x-move: "\${${GUARD_VARIABLE}:?a move has not finished; repeat tsflannel spread with --data-from}"\n`;

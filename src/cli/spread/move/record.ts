@@ -42,15 +42,18 @@ const part = openObject({
   origin: string,
   /** The volume's name or the real path on this host, or `anonymous:TARGET`. */
   destination: string,
-  /** The names by which the project's services mount the destination, which differ from it for a link. */
+  /** The mount sources by which the project's services refer to the destination. A source may be a symlink to it. */
   sources: array(string),
   /** The volume or directory that takes the copy until it is complete. */
   staging: string,
-  /** The volume or directory that takes any older data of the destination. */
+  /** The volume or directory in which the destination's previous data, if any, is kept. */
   keptAs: string,
   /** The size of the data; null if the old host does not tell. */
   bytes: nullable(number),
-  /** The complete copy: the identity of its top directory, and the paths at which that may be by now. */
+  /**
+   * The complete copy: its top directory's inode and mtime, and the paths where that directory may be after a
+   * rename.
+   */
   copy: optional(openObject({ identity: string, paths: array(string) })),
 });
 

@@ -30,7 +30,7 @@ class SshAgent extends Agent {
   }
 
   override createConnection(): Duplex {
-    // The agent calls these methods of a socket when it keeps a connection.
+    // Stub the socket methods that Node's HTTP agent calls on a connection that it keeps alive.
     const ignore = (): void => undefined;
     const methods = { ref: ignore, unref: ignore, setKeepAlive: ignore, setTimeout: ignore };
     return Object.assign(this.#ssh.connect(['docker', 'system', 'dial-stdio']), methods);
@@ -43,7 +43,7 @@ class SshAgent extends Agent {
  */
 export class RemoteApi {
   readonly #ssh: Ssh;
-  /** The HTTP agent for ordinary requests. Its one session stays open, and so keeps the login. */
+  /** The HTTP agent for ordinary requests. Its single SSH session stays open, which keeps the SSH login alive. */
   readonly #shared: Agent;
   readonly #separate: Agent;
   #prefix = '';

@@ -9,8 +9,8 @@ export function isUntouched({ id, startedAt }: OldContainer, now: RemoteContaine
 }
 
 /**
- * Whether nothing has run on a service's old data since it was copied. `containers` are the old host's present ones, and
- * `starts` the ids of the service's containers that have started there since, which may have been removed again.
+ * Whether nothing has run on a service's old data since it was copied. `containers` are the containers now on the old
+ * host. `starts` has the ids of the service's containers that have started there since, including removed ones.
  */
 export function isStillCurrent(
   { parts }: PendingMove,

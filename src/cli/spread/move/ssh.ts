@@ -26,7 +26,7 @@ const OPTIONS: readonly string[] = [
 const COMMAND_TIMEOUT_MS = 60_000;
 const OUTPUT_BYTES_MAX: number = 1 << 20;
 const REASON_LENGTH_MAX = 500;
-/** How long a session whose stream has ended may take to say why. */
+/** How long to wait, after its stream has ended, for a session to exit and print the reason. */
 const EXIT_WAIT_MS = 2_000;
 
 export class Ssh implements Disposable {
@@ -67,7 +67,7 @@ export class Ssh implements Disposable {
     return stream.on('close', () => void settlesWithin(ended, EXIT_WAIT_MS).then(() => session.kill()));
   }
 
-  /** Runs a line of the shell, and returns what it has printed, even if it fails. For facts that a move can do without. */
+  /** Runs a shell command line and returns its output, even if it fails. For information that is optional to a move. */
   async tryRun(line: string): Promise<string> {
     const session = this.#start(line);
     let output = '';

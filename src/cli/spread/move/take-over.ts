@@ -24,7 +24,7 @@ const POLL_MS = 200;
  */
 export async function stopAndCopy(run: Mover, journal: Journal): Promise<void> {
   using interruption = listenForSignals();
-  /** The containers that Docker was asked to stop. It goes on with that even if the request is lost. */
+  /** The containers whose stop request has not returned. Docker still stops them even if the connection is lost. */
   const stopping = new Set<OldContainer>();
   try {
     await journal.update({});
@@ -135,7 +135,8 @@ export async function removeOldContainers(
     context.output.remark(`Removed ${name} on ${source.host}.`);
   }
   await oldHost.flush(source.engine);
-  // The flush reports no failure. If the old host has lost power before it, this request fails or finds the container again.
+  // List the containers again, because `flush` never reports a failure. If the old host lost power before the flush,
+  // this request fails or finds a removed container again.
   const present = await oldHost.containers(plan.placement.name);
   const returned = present.find(({ service }) => servicesOf(move).includes(service));
   if (returned !== undefined)
@@ -143,8 +144,8 @@ export async function removeOldContainers(
 }
 
 /**
- * Starts the old containers again, and discards the copy. Returns the sentences on how things stand, and on how to go
- * on.
+ * Starts the old containers again, and discards the copy. Returns the text that tells the user the resulting state and
+ * what to do next.
  */
 async function rollBack(
   { docker, oldHost }: Mover,
@@ -182,7 +183,7 @@ export interface Outcome {
   readonly fix: string;
 }
 
-/** An error with further lines that say in which state it has left the move. */
+/** Wraps `error` in a TsflannelError that also says in which state the move was left, and what to do next. */
 export function withOutcome(error: unknown, { text, fix }: Outcome): TsflannelError {
   const { refusal } =
     error instanceof TsflannelError ? error : moveError(`The move failed: ${messageOf(error).trim()}.`);

@@ -17,14 +17,17 @@ export const REMINDER: string =
   'Unless you have done so, run the same placement without --data-from on the other hosts, or "tsflannel spread --leave" on one that it no longer names. ' +
   'Until then, "docker compose up" on a former host would start the old data.';
 
-/** The parts whose destination has older data, which is kept under another name. */
+/** The parts of the move whose destination already has data. That older data is kept under another name. */
 function displacing({ storage }: Plan, { record }: Move): readonly Part[] {
   // After an earlier attempt, the data in the destination may be the copy.
   if (record.phase !== 'copying') return [];
   return record.parts.filter(({ sources }) => sources.some((source) => hasData(storage, source)));
 }
 
-/** The missing networks that this host cannot create. The old host may be a voter, which can. */
+/**
+ * The missing networks that this host cannot create because it is a learner. The old host is asked to create them, as
+ * it may be a voter.
+ */
 export function delegatedNetworks({ cluster, replacements }: Plan): readonly Replacement[] {
   return cluster.isLearner ? replacements.filter(({ existing }) => existing === undefined) : [];
 }
@@ -129,8 +132,8 @@ export function nextSteps(plan: Plan, { record, source }: Move): string {
 }
 
 /**
- * The command that removes a host's containers of the services without data that have come here, followed by `&&`; empty
- * if there are none. `spread` would refuse there otherwise.
+ * The command that removes `host`'s containers of the stateless services that have moved from there to this host,
+ * followed by `&&`; empty if there are none. `spread` would fail on `host` while they exist.
  */
 function removalOn({ placement, cluster }: Plan, host: string): string {
   const arrived = placement.services.filter(

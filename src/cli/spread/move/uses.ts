@@ -15,7 +15,7 @@ export interface Use {
 
 export const MANUAL_WAY: string = `move the service as in "Move data by hand" in ${MOVING_GUIDE}`;
 
-/** The path of a volume or bind mount on its host. A volume without a directory keeps its name. */
+/** The path of a volume or bind mount on its host. For a volume without a directory, returns the volume's name. */
 export function hostPath(source: string, volumes: readonly Volume[]): string {
   const volume = volumes.find(({ Name }) => Name === source);
   return volume === undefined ? source : (boundPath(volume.Options ?? {}) ?? (volume.Mountpoint || source));
@@ -31,8 +31,8 @@ function isWholeHost(path: string): boolean {
 }
 
 /**
- * Refuses a copy while another container can write to its origin. `path` is where `origin` is on the old host, and
- * `writers` are the writable mounts of the containers that keep running.
+ * Returns a conflict if another container can write to `origin` during the copy. `path` is where `origin` is on the old
+ * host, and `writers` are the writable mounts of the containers that keep running.
  */
 export function writerConflict(
   host: string,
@@ -51,8 +51,8 @@ export function writerConflict(
 }
 
 /**
- * Refuses a destination that a container uses. One that mounts only a parent of it sees the moved directory, and so is
- * no obstacle.
+ * Returns a conflict if a container mounts the destination or a path within it. A container that mounts only a parent
+ * directory will see the moved directory, and so is no obstacle.
  */
 export function userConflict(destination: string, path: string, uses: readonly Use[]): readonly Conflict[] {
   const names = containersOf(uses.filter((use) => isWithin(use.path, path)));
@@ -65,7 +65,7 @@ export function userConflict(destination: string, path: string, uses: readonly U
   ];
 }
 
-/** Refuses the containers that somebody has created here for the services of an unfinished move. */
+/** Returns a conflict for each container that was created on this host for a service of an unfinished move. */
 export function prematureConflicts(
   move: PendingMove,
   containers: readonly ComposeContainer[],
