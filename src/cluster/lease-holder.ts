@@ -181,7 +181,8 @@ export class LeaseHolder implements AsyncDisposable {
     // The worker is woken again when the awaited entry arrives.
     if ((replica.state?.index ?? 0) < this.#awaitedIndex) return;
 
-    // A replica that is still catching up may show no lease although this host has one.
+    // Catch up before concluding that the lease is lost: a lagging replica may show no lease although this host has
+    // one.
     if (this.#hasNoLease()) await replica.readBarrier(deadline(ATTEMPT_MS, signal));
 
     const proposal = this.#nextProposal();

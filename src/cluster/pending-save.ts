@@ -1,4 +1,4 @@
-/** Saves a part of cluster.json that changes in memory first, and only if it has changed. */
+/** Tracks whether a part of cluster.json has changed in memory, and saves that part only if it has. */
 import { changeMembership, type Membership } from './cluster-file.ts';
 
 export class PendingSave {

@@ -39,7 +39,8 @@ const RETURN_MS = 60 * MINUTE_MS;
 export interface Moment {
   readonly state: ClusterState;
   /**
-   * The present `leaderTime`, a clock that runs only while the cluster has a leader. The state has its last logged value.
+   * The current reading of a clock that runs only while the cluster has a leader. `state.leaderTime` is the last
+   * reading in the log.
    */
   readonly leaderTime: number;
   readonly clusterTime: ClusterTime;
@@ -77,8 +78,9 @@ export function confirms(roll: Roll, moment: Moment, host: Member, reason: Remov
 }
 
 /**
- * Whether the removal also needs an unanswered ping of the host's subnet. Only that tells a dead host from a stopped
- * agent, because the kernel replies to it. A host without a lease needs none, because it has no containers to lose.
+ * Whether the removal also needs an unanswered ping of the host's subnet. Only a ping distinguishes a dead host from
+ * a stopped agent, because the kernel replies without the agent. A host without a lease needs no ping, because it has
+ * no containers to lose.
  */
 function needsProbe({ state }: Moment, { nodeId }: Member, reason: RemovalReason): boolean {
   return (reason === 'name' || reason === 'room') && ownLease(state, nodeId) !== undefined;
@@ -142,7 +144,10 @@ function massLoss(moment: Moment, hosts: readonly Member[]): readonly Member[] {
   return upBefore > 1 && upNow < upBefore / 2 ? recent : [];
 }
 
-/** The hosts whose mass loss lasts. It ends once half as many hosts are up as before, whether they are back or new. */
+/**
+ * The hosts whose mass loss is still going on. A mass loss ends once at least half as many hosts are up as before it,
+ * counting both returned and new hosts.
+ */
 function stillInMassLoss(moment: Moment, hosts: readonly Member[]): readonly Member[] {
   const held = hosts.filter(({ ephemeral }) => ephemeral?.inMassLoss);
   const upNow = hosts.filter((host) => !isGone(host)).length;
@@ -153,7 +158,7 @@ function stillInMassLoss(moment: Moment, hosts: readonly Member[]): readonly Mem
   );
 }
 
-/** The hosts that had joined `agoMs` ago, and had not been gone before that. */
+/** The hosts that were up `agoMs` ago: they had already joined, and were not yet gone. */
 function upAt(moment: Moment, hosts: readonly Member[], agoMs: number): readonly Member[] {
   return hosts.filter((host) => moment.clusterTime - host.joinedAt >= agoMs && goneMs(moment, host) <= agoMs);
 }

@@ -1,4 +1,7 @@
-/** Decides which ephemeral hosts the leader has the voters check next. It lasts for one term, and does no I/O. */
+/**
+ * Schedules the leader's roll calls, in which the voters check ephemeral hosts. A schedule lasts for one Raft term,
+ * and does no I/O.
+ */
 import type { ReplicaId } from '../../../raft/index.ts';
 import { ROLL_CALL_MAX } from '../rpc/rpc.ts';
 import type { Member } from '../state/members/member.ts';
@@ -43,7 +46,8 @@ export class CallSchedule {
     const unansweredMs = now - (unansweredSince ?? now);
     let pauseMs = hadSession ? CONNECTED_MS : DISCONNECTED_MS;
     if (!isReached(evidence)) pauseMs = GONE_MS;
-    // A new host replies as soon as it has its routes, so these pauses begin short and double.
+    // While probes go unanswered, the pauses begin short and double, because a new host replies as soon as it has
+    // its routes.
     if (isUnanswered) pauseMs = Math.min(pauseMs, unansweredMs);
     this.#calls.set(replicaId, { hadSession, nextAt: now + pauseMs, unansweredSince });
     return { evidence, dropsProbes: unansweredMs >= DROPPING_MS };

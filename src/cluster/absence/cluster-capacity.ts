@@ -8,7 +8,7 @@ import { type ClusterState, memberByReplica, ownLease } from '../state/state.ts'
 import { transition } from '../state/state-machine.ts';
 import { withBlockingVoters } from './blocking-voters.ts';
 
-/** A command by which a new host takes room in the cluster. */
+/** A command by which a new host claims a membership or a subnet. */
 export type Claim = Extract<Proposal, { readonly kind: 'join' | 'acquire' }>;
 
 /**

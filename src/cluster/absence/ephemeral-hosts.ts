@@ -75,7 +75,7 @@ export class EphemeralHosts {
     this.#log = log;
   }
 
-  /** Why no gone host can be removed, as a voter sees it; usually null. */
+  /** The problem that names the unreachable voters which block the removal of gone hosts; usually null. */
   get obstacle(): Problem | null {
     return blockedRemovals(this.#replica);
   }
@@ -172,7 +172,7 @@ export class EphemeralHosts {
     return state !== null && shortageOf(state, claim) !== 'nothing';
   }
 
-  /** The hosts that may have to make room, the longest gone first. */
+  /** The hosts that may be removed to make room for a new host, the longest gone first. */
   #removableForRoom(): readonly Member[] {
     const moment = this.#now();
     if (moment === null) return [];
@@ -261,7 +261,7 @@ export class EphemeralHosts {
       this.#term = { term: raft.term, beganAtMs: nowMs, schedule, offsetMs: -nowMs };
     }
     const term = this.#term;
-    // A new leader may still be applying the entries of the last leader.
+    // Never fall behind the `leaderTime` in the log: a new leader may still be applying entries of its predecessor.
     term.offsetMs = Math.max(term.offsetMs, state.leaderTime - nowMs);
     return { state, term, clusterTime, leaderTime: nowMs + term.offsetMs };
   }

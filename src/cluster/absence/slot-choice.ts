@@ -60,8 +60,8 @@ export function withSlot(
 }
 
 /**
- * The highest slot that may be chosen. A new network needs a slice for the highest slot in use, so a higher slot would
- * rule out an address range that is large enough for the cluster.
+ * The highest slot that may be chosen. A new network's range needs a slice for the highest slot in use, so a higher
+ * slot would force a larger range than the cluster otherwise needs.
  */
 function highestHarmlessSlot(state: ClusterState): number {
   return smallestCapacityFor(Math.max(slotsNeeded(state), state.slots.size + 1));
@@ -73,7 +73,10 @@ function freeSlots(state: ClusterState): readonly number[] {
   return all.filter((slot) => !taken.has(slot));
 }
 
-/** An estimate of the highest slot that was ever used, because both subnets and slots are taken from the lowest up. */
+/**
+ * The number of IPv4 subnets that are leased or were released. It estimates the highest slot that was ever used,
+ * because both subnets and slots are taken from the lowest up.
+ */
 function subnetsEverUsed({ leases, released }: ClusterState): number {
   return leases.size + [...released.keys()].filter((subnet) => cidrFamily(subnet) === 4).length;
 }

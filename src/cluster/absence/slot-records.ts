@@ -1,7 +1,7 @@
 /**
  * Remembers the last ephemeral holder of each slot (the number that selects a host's slices of named networks), for
- * slot-choice.ts. Each voter keeps its own records in cluster.json. In the replicated state they would raise the
- * feature level, and lock out the hosts that start from an older image.
+ * slot-choice.ts. Each voter keeps its own records in cluster.json. Replicating the records would raise the cluster's
+ * feature level, and so lock out the hosts that start from an older image.
  */
 
 import { Worker } from '../../lib/async/worker.ts';

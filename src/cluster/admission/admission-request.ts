@@ -109,8 +109,8 @@ export const WRONG_CLUSTER = 'wrong-cluster';
 export const NEWER_EPOCH = 'newer-epoch';
 const RETRY_MS = 200;
 /**
- * The time after which a user gets a hint if no host has responded. Even with the start of the program, that
- * is under five seconds.
+ * The time after which a user gets a hint if no host has responded. Including the program's startup, the hint appears
+ * within five seconds.
  */
 const HINT_MS = 3_000;
 /**
@@ -126,7 +126,8 @@ const ATTEMPT_MS_MAX = 30_000;
  */
 export async function joinCluster(parameters: JoinParameters, signal: AbortSignal): Promise<JoinAnswer> {
   const { token, identity, requestId, name, port } = parameters;
-  // An older leader does not know binding tokens, but honours the request to stay a learner.
+  // Request the learner role with a token that binds its hosts to that role. An older leader does not enforce the
+  // binding, but honours the request.
   const isBound = isBinding({ id: token.id, secretHash: hashSecret(token.secret) });
   const role = parameters.role ?? (isBound ? 'learner' : null);
   const call: Call<'joined'> = {
@@ -236,7 +237,7 @@ interface Done<K extends RpcAnswer['kind']> {
 type Attempt<K extends RpcAnswer['kind']> =
   Done<K> | { readonly kind: 'again'; readonly refusal: UserError } | AnswerOf<'probe'>;
 
-/** Calls the leader, and gives the hint meanwhile if no host has responded in time. */
+/** Sends the request to the leader. Warns with `call.hint` if no host has responded within HINT_MS. */
 async function callLeader<K extends RpcAnswer['kind']>(call: Call<K>, signal: AbortSignal): Promise<Done<K>> {
   const { hint } = call;
   const general = nobodyListens(call.contacts);
@@ -330,7 +331,8 @@ async function callHost<K extends RpcAnswer['kind']>(
     return isAnswer(answer, call.answer) ? { kind: 'done', answer, leader } : again(noAnswer(endpoint));
   } catch (error) {
     if (!(error instanceof TransportError)) throw error;
-    // A probe that the caller's timeout has cut short says nothing about the host, and must not hide its earlier answer.
+    // Do not report `no-answer` for a probe that the caller's timeout has cut short: it says nothing about the host,
+    // and would replace the host's earlier response in the final error.
     if (isSent || (session !== undefined && !signal.aborted)) return again(noAnswer(endpoint));
     if (error.code === 'untrusted' && !(await mayTryAgain(call, endpoint, cas, attemptSignal)))
       throw new TsflannelError(otherCluster(endpoint, cas));

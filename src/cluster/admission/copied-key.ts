@@ -34,8 +34,8 @@ export async function copiedKeyError(
   const member = state.members.get(nodeIdOf(request.publicKey));
   if (member === undefined) return await keptLeaseError(state, request, leader);
   if (await isSameHost(state, member, request, leader)) return null;
-  // A permanent member's name would be refused with a new key too. So this avoids KEY_IN_USE, which would make the host
-  // discard a key that may be the original.
+  // A join under a permanent member's name would be refused with a new key too. So report the name as taken, because
+  // KEY_IN_USE would make the host discard a key that may be the original.
   return member.name === request.name && !member.ephemeral ? twinRuns(member) : keyInUse(member.name);
 }
 
@@ -56,8 +56,8 @@ async function isSameHost(
   // The session of an interrupted join may still be open.
   if (leader.reachesAgent(member.replicaId)) return hasName && hasAddress && isResumed;
   if (hasAddress) return hasName || isResumed;
-  // An ephemeral host loses its name only by the rules of replacement.ts, which protect an original that is
-  // rebooting.
+  // A new join may take an ephemeral member's name only by the rules of replacement.ts, which protect a member that is
+  // merely rebooting.
   if (!hasName || (member.ephemeral && !isResumed)) return false;
   return !isReached(evidenceOf(await leader.rollCall.call([member]), member));
 }

@@ -24,7 +24,8 @@ export function addressError(
     (member) => member.address === address && !member.behindNat && member.publicKey !== request.publicKey,
   );
   // The leader normally reassigns an address that its holder has lost (address-handover.ts). Two cases are refused: a
-  // joiner with the holder's name is probably that host reinstalled, and an address in `--peers` would make it a voter.
+  // joiner with the holder's name is probably that host reinstalled, and an address in `--peers` would make the
+  // joiner a voter.
   const isPeer = state.peers.includes(address);
   if (holder !== undefined && (holder.name === request.name || isPeer)) return addressTaken(holder);
   if (seenAt === address) return null;
@@ -44,7 +45,7 @@ export function joinLocation(state: ClusterState, request: Join, seenAt: string)
   return hasLocal ? locationOf(request) : { address, port };
 }
 
-/** True if `ip` is the local address of a voter that announces another one. */
+/** True if `ip` is the local address of a voter that announces a different address. */
 function isInnerAddress(state: ClusterState, voters: readonly Member[], ip: Ip | undefined): boolean {
   return voters.some(({ nodeId, address, localAddress }) => {
     const local = localAddress ?? ownLease(state, nodeId)?.attributes.interfaceIp;
@@ -111,7 +112,7 @@ function otherAddress({ address, localAddress = address }: Join, seenAt: string)
   );
 }
 
-/** The refusal for a host behind NAT while some member may be unable to read its record. */
+/** The error for a host behind NAT while some member may be too old to read the member record of such a host. */
 export function natNeedsUpgrade(local: Ip, seenAt: string, cause: UserError): UserError {
   return userError(
     'other-address',

@@ -1,7 +1,8 @@
 /**
  * Limits the rate of refused joins for each source address. While an address has to wait, its requests are refused
- * without being checked; other addresses are not affected. Non-members may share an address through NAT, so requests that name a real token
- * or member are counted apart. Refusals are logged, also at a limited rate.
+ * without being checked; other addresses are not affected. A legitimate host may share its address with others
+ * through NAT, so each existing token or member that a request names has a separate limit. Refusals are logged, also
+ * at a limited rate.
  */
 import { TokenBucket, TokenBuckets } from '../../../raft/token-bucket.ts';
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';

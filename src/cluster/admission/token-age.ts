@@ -15,8 +15,8 @@ import { checkToken, type Token } from '../state/members/token.ts';
 import type { ClusterState } from '../state/state.ts';
 
 /**
- * The warning begins when this many more CA replacements would outdate a token, as replacing the usual three
- * voters would.
+ * The warning begins when a token is this many CA replacements away from being outdated. Replacing the usual three
+ * voters causes that many.
  */
 const NOTICE_REPLACEMENTS = 3;
 

@@ -20,10 +20,7 @@ export interface JoinToken {
 /** The role, lifetime and use limit of the token that is printed when a cluster or an epoch begins. */
 const FIRST_TOKEN = { role: 'learner', ttlMs: 24 * 60 * 60 * 1000, usesMax: null } as const;
 
-/**
- * The words by which an error names an outdated token as a possible cause, if the token fits no CA; see
- * token-age.ts.
- */
+/** The clause that an error adds if a token matches no known CA and may be outdated; see token-age.ts. */
 export const OUTDATED_TOKEN = 'the CA was replaced too often since the token was created';
 
 export interface NewToken {
@@ -100,7 +97,7 @@ function lastToken(text: string): FoundToken | undefined {
   if (found === undefined || token === undefined) return undefined;
   const addresses: Contact[] = [];
   const [, ...following] = text.slice(found.index + found[0].length).split(/[\s,]+/);
-  // Any word may be a DNS name, so a name counts only where the printed join command has it.
+  // Any word could pass for a DNS name, so accept a name only as the first address after "join TOKEN".
   const isCommand = /\bjoin\s+$/.test(text.slice(0, found.index));
   for (const word of following) {
     const address = isCommand && addresses.length === 0 ? parseContact(word) : parseAddress(word);

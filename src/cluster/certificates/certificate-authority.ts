@@ -140,7 +140,7 @@ export function validFromMs(pem: string): number {
   return Date.parse(new X509Certificate(pem).validFrom);
 }
 
-/** The wall clock time by which a certificate had been created. Its dates have only whole seconds. */
+/** The latest wall clock time at which a certificate can have been created, since its dates are in whole seconds. */
 export function createdByMs({ validFrom }: X509Certificate): number {
   return Date.parse(validFrom) + BACKDATE_MS + 1_000;
 }

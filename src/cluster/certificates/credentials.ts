@@ -108,8 +108,9 @@ export class Credentials {
   }
 
   /**
-   * The replica id in a certificate of this epoch, whoever has that id now. Null unless its key is a member's, or it is
-   * signed by the CA or one of its successors in `caCert`.
+   * The replica id that a certificate names, whether or not its holder still has that id. Null unless the certificate
+   * is of this cluster and epoch, and either has a member's key or is signed by the newest CA that can be verified: the
+   * CA known here, or a successor from the chain `caCert`.
    */
   admittedAs(certificate: X509Certificate, caCert: string, state: ClusterState | null): ReplicaId | null {
     const { clusterId, epoch } = this.#membership;

@@ -27,8 +27,8 @@ export interface HandoverOptions {
 }
 
 /**
- * Withdraws the addresses in `command` from the members that no longer have them. An address that is not withdrawn makes
- * the state machine refuse the command.
+ * Withdraws each address that `command` claims from the member that has it on record, if that member no longer uses
+ * it. The state machine refuses the command while such an address is still on record.
  */
 export async function handOverAddresses(command: Proposal, options: HandoverOptions): Promise<void> {
   const { state, append, log } = options;

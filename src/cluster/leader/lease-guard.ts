@@ -1,4 +1,7 @@
-/** Keeps a command that would take another lease's address or VXLAN MAC out of the log (state/leases/lease-claims.ts). */
+/**
+ * Rejects a command before it enters the log if it would take another lease's address or VXLAN MAC
+ * (state/leases/lease-claims.ts).
+ */
 import type { Endpoint } from '../../../raft/index.ts';
 import { serial } from '../../lib/async/serial.ts';
 import { TsflannelError } from '../../lib/errors.ts';

@@ -24,8 +24,8 @@ const SURVEY_MS = 1_000;
 const BACKGROUND_MS = 10_000;
 const RETRY_MS = 1_000;
 /**
- * How long a large cluster collects changed records before it saves and exchanges them together, because each new
- * session changes one.
+ * How long a large cluster batches changed records before it saves and exchanges them. Every new session changes a
+ * record.
  */
 const GATHER_MS = 5_000;
 
@@ -119,7 +119,10 @@ export class MemberLevels {
     });
   }
 
-  /** On a voter, fetches the records of the disconnected members whenever those or the connected voters have changed. */
+  /**
+   * On a voter, fetches the records of disconnected members from the other voters, whenever the set of disconnected
+   * members or the sessions with voters have changed.
+   */
   async #exchange(signal: AbortSignal): Promise<void> {
     const replica = this.#replica;
     const { voters } = replica.raft.configuration;
@@ -132,7 +135,10 @@ export class MemberLevels {
     else this.#worker?.wake(RETRY_MS);
   }
 
-  /** Adopts the connected voters' later records of these members. Resolves with true if all of those voters have responded. */
+  /**
+   * Fetches the records of `members` from the connected voters, and stores those that are newer than this host's.
+   * Resolves with true if every connected voter has responded.
+   */
   async #fetch(members: readonly Member[], signal: AbortSignal): Promise<boolean> {
     const replica = this.#replica;
     const request = { method: 'member-levels', replicas: members.map(({ replicaId }) => replicaId) } as const;

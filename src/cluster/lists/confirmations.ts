@@ -14,7 +14,7 @@ import type { NodeId } from '../state/members/node-id.ts';
 type Identities = readonly ContainerIdentity[];
 
 export interface Contact {
-  /** Whether changes of the other host's list arrive here. */
+  /** Whether this host receives the updates of the other host's container list. */
   readonly hasList: boolean;
   /**
    * The newest version of this host's list that the other host is confirmed to have at present; 0 for none.
@@ -48,7 +48,7 @@ export class Confirmations {
   #isWaiting = false;
   #hasClosedAddresses = false;
 
-  /** `logged` are this host's identities in the log at the start, which other hosts know too. */
+  /** `logged` are this host's container identities in the Raft log at startup, which other hosts know too. */
   constructor(logged: Identities) {
     this.record(logged, 0);
   }

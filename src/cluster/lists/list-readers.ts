@@ -20,8 +20,8 @@ export const UPDATES_PER_TURN = 256;
 const UPDATES_PER_RESPONSE = 8;
 const REFERENCES_PER_UPDATE = 32;
 /**
- * The least time between two rounds, in which the changes that are not urgent are sent together. It is half the
- * time in which a list is promised to arrive.
+ * The minimum interval between two rounds. A round sends all non-urgent changes as one batch. The interval is half the
+ * time within which a list is promised to arrive.
  */
 export const ROUND_MS = 1_000;
 
@@ -112,8 +112,8 @@ export class ListReaders {
     if (mayWait && (this.#updatesLeft <= 0 || this.#feed.hasRead(request, this.#dueRevision))) return;
     const page = this.#feed.page(request);
     if (page === null) {
-      // Advances a standby request to the present revision, so that all idle readers have the same request, and the feed
-      // builds one page for them all.
+      // Advances a standby request (one that asks for no references) to the current revision, so that all idle readers
+      // have the same request, and the feed builds one page for them all.
       if (request.standby)
         this.#waiting.set(peer, { request: { ...request, since: this.#feed.revision }, isVoter, respond });
       return;

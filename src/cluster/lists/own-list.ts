@@ -39,8 +39,8 @@ export class OwnList {
   }
 
   /**
-   * The version in which the list last changed, from which on other hosts use the present list. A later
-   * version only adds the log index.
+   * The version in which the list's content last changed. A host with this version or a later one has the present
+   * list, because later versions only add the log index.
    */
   get lastChange(): ListVersion {
     return { run: this.#options.run, sequence: this.#changedIn };
@@ -57,7 +57,8 @@ export class OwnList {
     const { list, settledAt } = this.#offer;
     const isLogged = this.#indexWith(list) !== null;
     if (isLogged && settledAt === null) this.#settler.wake(SETTLE_MS);
-    // The log no longer has the settled list, because an earlier proposal was committed late.
+    // Withdraw the log index if the log no longer has the settled list, as when an earlier proposal is committed
+    // late.
     if (!isLogged && settledAt !== null) this.#publish(list, null);
   }
 
@@ -83,7 +84,7 @@ export class OwnList {
     if (offer === this.#offer && index !== null) this.#publish(offer.list, index);
   }
 
-  /** The index of the local log if it has this list, and otherwise null. */
+  /** The applied log index, if the local state has `list` as this host's list; otherwise null. */
   #indexWith(list: HostList): number | null {
     const state = this.#options.replica()?.state ?? null;
     if (state === null) return null;

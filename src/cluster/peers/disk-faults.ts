@@ -1,7 +1,7 @@
 /**
- * The other hosts that are known to have a disk fault, which means that they are rolled back or damaged: this host has
- * refused their sessions, or they have said so in a `standing` request. A host stays listed until it connects, or gets
- * a new replica id.
+ * Tracks the other hosts that have a disk fault: their data is rolled back or damaged. A host is listed when this
+ * host refuses its session, or when it reports the fault in a `standing` request. It stays listed until it
+ * connects, or gets a new replica id.
  */
 import type { Caller, ReplicaId } from '../../../raft/index.ts';
 import { deadline } from '../../lib/async/deadline.ts';
@@ -13,7 +13,10 @@ import type { NodeId } from '../state/members/node-id.ts';
 import { isRetired, memberByReplica, ownLease } from '../state/state.ts';
 import { type ReportingReplica, replicaStatusOf } from './replica-status.ts';
 
-/** How long a connected agent has to respond. The session of a machine that was reverted stays open for a while. */
+/**
+ * The timeout of the probe that checks whether a connected agent still runs. An open session is no proof, because
+ * it lingers for a while after the peer's machine is reverted.
+ */
 const RESPONSE_MS = 1_000;
 
 interface RespondingReplica extends ReportingReplica, RpcClient {

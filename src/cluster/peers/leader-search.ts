@@ -124,8 +124,8 @@ export class LeaderSearch implements AsyncDisposable {
   }
 
   /**
-   * The endpoints of the voters, if this host's CA is too old to verify the leader; else none. It then needs a
-   * voter that vouches for the leader, and the search of a large cluster would rarely ask a voter.
+   * The endpoints of the voters, if this host's CA is too old to verify the leader; else none. This host then needs a
+   * voter that vouches for the leader, and in a large cluster the random search would rarely reach a voter.
    */
   #possibleVouchers(voters: readonly KnownMember[]): readonly Endpoint[] {
     const { id, state, trust } = this.#replica;

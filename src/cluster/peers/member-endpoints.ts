@@ -1,6 +1,6 @@
 /**
- * The addresses at which to call another agent: its public one, and its local one where that may lead to it. Pure. A wrong
- * guess costs only time, because certificates decide who has responded.
+ * Chooses the addresses at which to call another agent: its public address, and its local address if this host may be
+ * in the same network. A wrong guess costs only time, because certificates identify the host that responds. Pure.
  */
 import type { Endpoint } from '../../../raft/index.ts';
 import { cidrContains, cidrOf, toCidr } from '../../lib/net/cidr.ts';
@@ -24,7 +24,8 @@ export function endpointsFrom(own: Location | undefined, peer: Location): readon
   if (own === undefined || localAddress === undefined) return outer;
   const inner = { host: localAddress, port };
   const ownLocal = own.localAddress ?? own.address;
-  // The local addresses must differ: two homes behind one carrier-grade NAT may share both the public and the local one.
+  // Behind the same public address, try the peer's local address first, unless this host has it too: two homes behind
+  // one carrier-grade NAT may share both the public and the local address.
   if (own.address === address && ownLocal !== localAddress) return [inner, ...outer];
   if (!mayBeNeighbours(ownLocal, localAddress)) return outer;
   const site = cidrOf(ownLocal, SITE_LENGTH[ipFamily(ownLocal)]);
@@ -32,7 +33,10 @@ export function endpointsFrom(own: Location | undefined, peer: Location): readon
   return isLikely ? [inner, ...outer] : [...outer, inner];
 }
 
-/** The endpoints of voters for a host that has no records to go by, only its own addresses: the public ones first. */
+/**
+ * The endpoints at which to call voters without consulting member records: the public endpoints first, then the local
+ * addresses that are in the same private range as one of `ownAddresses`.
+ */
 export function knownEndpoints(
   voters: readonly { readonly endpoint: Endpoint; readonly localAddress?: Ip | undefined }[],
   ownAddresses: readonly (Ip | null | undefined)[],

@@ -51,7 +51,7 @@ export class PeerDirectory implements AsyncDisposable {
       onFound: (member, endpoint) => {
         this.#addressSearch.prefer(member, endpoint);
         options.onFound();
-        // A request dials at once, whatever the backoff.
+        // Send a probe, because a request makes the transport dial at once, whatever its backoff.
         void replica.ask(member, { method: 'probe' }, deadline(DIAL_MS));
       },
       isWaitingAt: ({ host, port }) =>
@@ -62,7 +62,7 @@ export class PeerDirectory implements AsyncDisposable {
 
   /**
    * The peers to connect to. A voter connects to all members, so that it can take over as leader at once; a learner
-   * connects to the voters, and to other learners only for their lists.
+   * connects to the voters, and to other learners only for their container lists.
    */
   wanted(): readonly ReplicaId[] {
     const { role, configuration } = this.#replica.raft;
@@ -79,11 +79,15 @@ export class PeerDirectory implements AsyncDisposable {
   isFellowLearner(peer: ReplicaId): boolean {
     const { role, leader, configuration } = this.#replica.raft;
     if (role !== 'learner' || peer === leader || this.leaderSearch.found.includes(peer)) return false;
-    // A new host that replays the log passes through configurations in which today's voters are learners.
+    // Trust the configuration only if it lists this replica: a new host that replays the log passes through older
+    // configurations, in which today's voters are learners.
     return configuration.learners.includes(this.#replica.id) && configuration.learners.includes(peer);
   }
 
-  /** Whether Raft's messages to the peer take the TLS session. Among many learners, only two voters exchange datagrams. */
+  /**
+   * Whether Raft's messages to the peer use the TLS session instead of datagrams. In a large cluster, datagrams are
+   * used only between voters.
+   */
   prefersSession(peer: ReplicaId): boolean {
     const { role, configuration } = this.#replica.raft;
     const { voters, outgoing } = configuration;

@@ -8,8 +8,8 @@ export interface PeerSetOptions {
   readonly transport: Pick<PeerTransport, 'setPeers' | 'reauthenticate'>;
   readonly wanted: () => readonly ReplicaId[];
   /**
-   * The first peers: the voters in cluster.json. A new host that replays the log passes through
-   * configurations without some of them, and would otherwise connect to those twice.
+   * The initial peers: the voters in cluster.json. A new host that replays the log passes through configurations that
+   * lack some of these voters, and would otherwise disconnect from them and connect again.
    */
   readonly initial: readonly ReplicaId[];
 }

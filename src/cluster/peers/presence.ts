@@ -33,7 +33,7 @@ const SHOWN_MS = 3_600_000;
 
 export type Presence = AnswerOf<'presence'>['found'];
 
-/** What the host at `endpoint` knows of the sender's original. */
+/** Whether the host at `endpoint` has found another machine that uses the sender's key (the original). */
 export interface PresenceReport {
   readonly nodeId: NodeId;
   readonly endpoint: Endpoint;
@@ -110,13 +110,14 @@ export class PresenceServer {
   }
 
   /**
-   * A warning for each recently detected copy. It is left out if a member is at the copy's address now, because its
-   * advice would purge that member.
+   * A warning for each recently detected copy. A warning is left out if a member is at the copy's address now, because
+   * following its advice would purge that member.
    */
   get problems(): readonly Problem[] {
     return [...this.#copies].flatMap(([nodeId, { address, isShared, nextReplicaId, atMs }]) => {
       const member = this.#replica.state?.members.get(nodeId);
-      // Behind NAT, the address also belongs to the original and its neighbours.
+      // Behind NAT, the original and its neighbours have this address too. So count only a member that has joined
+      // since, or the copied member itself if it has moved to this address.
       const mayBeThatMachine = (one: Member): boolean =>
         one.address === address && (one.replicaId >= nextReplicaId || (one === member && !isShared));
       const isTaken = [...(this.#replica.state?.members.values() ?? [])].some(mayBeThatMachine);
@@ -154,8 +155,9 @@ export class PresenceServer {
   #record(nodeId: NodeId, address: string): void {
     const member = this.#replica.state?.members.get(nodeId);
     const isShared = member?.address === address;
-    // Only NAT lets two machines have one address. Without NAT, the host sent this request itself just before its
-    // address came back, and the agent that was found is its own new session.
+    // Record no copy at the member's own address unless it is behind NAT, since only NAT lets two machines share an
+    // address. Without NAT, the member sent this request itself just before it regained its address, and the agent that
+    // was found is the member's own new session.
     if (isShared && !member.behindNat && member.localAddress === undefined) return;
     const isNew = this.#copies.get(nodeId)?.address !== address;
     const nextReplicaId = this.#replica.state?.nextReplicaId ?? 0;

@@ -44,11 +44,12 @@ export function natAddress(evidence: Evidence): Ip | null {
   const ranked = [...seen.keys()].sort((a, b) => count(b) - count(a) || compareIp(a, b));
   const outer = ranked.find((ip) => !isPrivate(ip));
   if (known !== null && count(known) >= Math.max(1, count(outer))) return known;
-  // Without encryption peers use only the public address, which neighbours may be unable to reach.
+  // Do not switch to a public address that neighbours may be unable to reach: without encryption, peers use no other.
   if (known === null && !isEncrypted && (direct.length > 0 || (isNeededLocally && !isMoved))) return null;
 
   if (outer !== undefined && (isPrivate(local) || direct.length === 0)) return outer;
-  // A private address may just be that of a router doing hairpin NAT, or of a proxy in front of the observer.
+  // A private address is the last resort: it may belong to a router doing hairpin NAT, or to a proxy in front of the
+  // observer.
   const inner = ranked.find(isPrivate);
   const hasBetter =
     direct.length > 0 || !isPrivate(local) || (known !== null && !isPrivate(known) && !isMoved);
@@ -60,7 +61,7 @@ export function natAddress(evidence: Evidence): Ip | null {
   return direct.some(isOutside) || (isMoved && !isPrivate(local)) ? null : known;
 }
 
-/** True if the host's local address is not the one that its record was made for. */
+/** True if the host's local address differs from the one in its recorded location. */
 export function hasNewLocalAddress({ address, localAddress, behindNat }: Location, local: Ip): boolean {
   return (behindNat ? localAddress : address) !== local;
 }

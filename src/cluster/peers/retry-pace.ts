@@ -1,6 +1,6 @@
 /**
- * Slows down the search for a missing voter in a large cluster. All hosts lose it at the same moment, and most of their
- * queries need an anonymous TLS handshake, which does not wait in the handshake queue as that of a session does.
+ * Slows down the search for a missing voter in a large cluster. All hosts lose the voter at the same moment, and most
+ * of their queries need an anonymous TLS handshake. Unlike a session's handshake, it bypasses the handshake queue.
  */
 import { randomInt } from 'node:crypto';
 import { FEW_LEARNERS_MAX } from '../../../raft/index.ts';
@@ -15,7 +15,10 @@ const PAUSE_STEP_MS = 10_000;
  */
 const PAUSE_MS_MAX = 300_000;
 
-/** The factor for a learner's pauses, by which all learners together search about as often as those of a small cluster. */
+/**
+ * The factor by which a learner lengthens its pauses, so that all learners together search about as often as in a
+ * small cluster.
+ */
 export function slowdown(state: ClusterState | null): number {
   return state === null ? 1 : Math.max(1, Math.floor(presentHosts(state) / FEW_LEARNERS_MAX));
 }

@@ -33,7 +33,7 @@ export class Sessions {
   readonly #directory: PeerDirectory;
   readonly #peerSet: PeerSet;
   readonly #listeners = new Set<(peer: ReplicaId) => void>();
-  /** The callback of `hold`; null while the replica is not held. */
+  /** The `onContact` callback passed to `hold`; null while sessions are not on hold. */
   #onContact: ((address: string) => void) | null;
   #isClosed = false;
 
@@ -92,8 +92,8 @@ export class Sessions {
   }
 
   /**
-   * Calls `listener` when a session with a member has opened, also in place of another, or its last one has
-   * closed. Returns a function that removes the listener.
+   * Calls `listener` when a session with a member opens, even if it replaces another session, and when a member's
+   * last session closes. Returns a function that removes the listener.
    */
   onChange(listener: (peer: ReplicaId) => void): () => void {
     this.#listeners.add(listener);

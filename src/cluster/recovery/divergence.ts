@@ -29,8 +29,8 @@ export function divergenceProblem({ own, other, isBound, isHalted }: Comparison)
 }
 
 /**
- * The problem that a host reports after a leader with another history has halted it, until it has compared
- * the two states.
+ * The problem that a host reports after it was halted by contact with a leader whose history differs. It stands until
+ * the host has compared its state with the leader's.
  */
 export function pendingProblem(own: string, leader: string): Problem {
   return problem('history-diverged', {

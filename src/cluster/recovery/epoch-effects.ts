@@ -11,9 +11,11 @@ import type { Succession } from './host-replacement.ts';
 export interface EpochEffects {
   /** The hosts whose containers are unknown until they join again. */
   readonly rejoining: readonly string[];
-  /** The enforced networks, which drop the traffic of unknown containers. */
+  /** The networks with an enforced policy. They are interrupted, because they drop traffic of unknown containers. */
   readonly cutNetworks: readonly string[];
-  /** The forwarded ports, whose tunnel connects only members. */
+  /**
+   * The forwarded ports. They are interrupted until the hosts join again, because their tunnel connects only members.
+   */
   readonly cutPorts: readonly string[];
   readonly drained: readonly string[];
   /** The hosts that are not promoted automatically. */

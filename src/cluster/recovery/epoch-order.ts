@@ -16,7 +16,10 @@ export function epochOf(number: number, caCert: string): Epoch {
   return { number, cas: chainOf(caCert) };
 }
 
-/** Positive if `a` is the later epoch, 0 if they are the same. Clocks decide only between equal numbers. */
+/**
+ * Positive if `a` is the later epoch, 0 if they are the same. If their numbers are equal, the dates of their first CAs
+ * decide.
+ */
 export function compareEpochs(a: Epoch, b: Epoch): number {
   return a.number - b.number || compareBeginnings(a, b);
 }
@@ -27,8 +30,8 @@ export function hasOutdatedCa(own: Epoch, other: Epoch): boolean {
 }
 
 /**
- * Whether a member may give up its state, and join with a token. The order of `compareEpochs` alone would
- * refuse a recovery from an old backup, whose number may be lower.
+ * Whether a member of epoch `own` may discard its state and join epoch `other` with a token. `compareEpochs` alone
+ * would refuse an epoch that was recovered from an old backup, because that epoch's number may be lower.
  */
 export function mayJoin(own: Epoch, other: Epoch): boolean {
   return other.number > own.number || compareBeginnings(other, own) > 0 || hasOutdatedCa(own, other);

@@ -42,7 +42,7 @@ interface WatchingReplica extends Pick<Replica, 'id' | 'peers' | 'state'> {
 export interface EpochWatchOptions {
   readonly clusterId: string;
   readonly epoch: () => Epoch;
-  /** The connected members that do not respond to this host as their leader. */
+  /** The connected members that ignore this host although it is the leader. */
   readonly ignoringPeers: () => readonly ReplicaId[];
   /** Called when a member of another epoch, or with an outdated CA, is found. */
   readonly onFound: () => void;
@@ -180,7 +180,7 @@ export class EpochWatch implements AsyncDisposable {
   }
 
   /**
-   * The next member to ask. One that stays away, perhaps unreachable behind NAT, is asked ever less often.
+   * The next member to probe. A member that stays absent, perhaps unreachable behind NAT, is probed ever less often.
    */
   #takeTurn(): Member | undefined {
     const nowMs = performance.now();

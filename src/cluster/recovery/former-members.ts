@@ -13,8 +13,8 @@ import type { Member } from '../state/members/member.ts';
 import type { ClusterState } from '../state/state.ts';
 
 /**
- * The hosts that have a drain or a fixed learner role to keep. `pending` lists those that have not joined
- * again since the previous epoch. Pure.
+ * The hosts that are drained or pinned to the learner role, whose settings must survive a recovery. `pending` lists
+ * such hosts from an earlier recovery; they are included if they have not joined again. Pure.
  */
 export function formerMembersOf(
   state: ClusterState,

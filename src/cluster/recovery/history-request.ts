@@ -1,7 +1,7 @@
 /**
- * Sends the `history` request, and identifies its sender. A host with another history may refuse this one's
- * session, for example after giving its replica id to a third host. The request is then signed, and sent over
- * a connection of its own.
+ * Sends the `history` request, and identifies the sender of a received one. A host with a different history may refuse
+ * this host's session, for example after assigning this host's replica id to a third host. The request is then signed,
+ * and sent over a separate connection.
  */
 import { randomUUID, X509Certificate } from 'node:crypto';
 import {

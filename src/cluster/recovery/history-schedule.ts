@@ -63,9 +63,10 @@ function possibleFounders(replica: Replica): readonly ReplicaId[] {
 }
 
 /**
- * Whether this host compares its history with the peer's. In a large cluster, the voters leave the comparison with
- * learners to those learners. It also uses only existing sessions there, because a disconnected voter may be overloaded.
- * The exception is a host that was rejected as a non-member, which cannot have a session.
+ * Whether this host compares its history with the peer's. In a large cluster, voters do not start comparisons with
+ * learners; the learners start them. A comparison in such a cluster also needs an existing session, because a
+ * disconnected voter may be overloaded. A host that was rejected as a non-member is exempt, since it cannot have a
+ * session.
  */
 export function isCompared(replica: Replica, peer: ReplicaId): boolean {
   const isReachable = replica.reachesAgent(peer) || replica.removedBy !== null;

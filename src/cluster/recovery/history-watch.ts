@@ -71,7 +71,7 @@ export class HistoryWatch implements AsyncDisposable {
   readonly #worker: Worker;
   readonly #divergences = new Map<NodeId, Divergence>();
   readonly #phase = Math.random();
-  /** The leader, the conflict and the removal for which a comparison was last scheduled. */
+  /** The values of `raft.leader`, `conflictWith` and `removedBy` whose change last scheduled a comparison. */
   #circumstances = '';
 
   constructor(replica: Replica, options: HistoryWatchOptions) {
@@ -299,7 +299,7 @@ export class HistoryWatch implements AsyncDisposable {
     return 2 * present.length > voters.length;
   }
 
-  /** The other host's side according to this host's records, for versions up to 0.9.0, which send none. */
+  /** The other host's role, inferred from this host's records, because versions up to 0.9.0 do not report theirs. */
   #presumedSide(other: NodeId): HistorySide {
     const { state, raft, conflictWith } = this.#replica;
     const { voters } = raft.configuration;
@@ -320,8 +320,8 @@ export class HistoryWatch implements AsyncDisposable {
     const ownTokens = state === null ? undefined : tokenListsOf(state);
     const told = side ?? this.#presumedSide(other);
 
-    // This host's records also decide the role. A learner that posed as a voter would otherwise avoid the
-    // warning that a recovery hands it the cluster.
+    // The other host also counts as a learner if this host's records say so. A learner that posed as a voter could
+    // otherwise suppress the warning that recovering from it gives it control of the cluster.
     const isLearner =
       told.isLearner || (state?.members.has(other) === true && this.#presumedSide(other).isLearner);
 

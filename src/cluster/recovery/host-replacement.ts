@@ -71,7 +71,7 @@ function handOver(
   const replaced = (hosts: readonly NodeId[]): readonly NodeId[] =>
     [...new Set(hosts.map((host) => (host === predecessor ? successor.nodeId : host)))].sort();
   const to = replaced(port.to);
-  // Under `all`, a host does not forward a port that it uses itself, so there is no conflict to check.
+  // With `on: 'all'`, a host does not forward a port that it uses itself, so there is no conflict to check.
   if (port.on === 'all' || !isEntry(port, predecessor))
     return { port: { ...port, to }, isTaken: isTarget(port, predecessor), missing: [] };
 
@@ -95,7 +95,7 @@ function otherSettings(
   for (const network of state.networks.filter((each) => !isRemoved(each))) {
     const { hostAccess = [] } = network;
     if (hostAccess === 'all' || !hostAccess.includes(predecessor)) continue;
-    // The list also keeps hosts that were removed, which the command must not name.
+    // `hostAccess` may still list removed hosts, which the suggested command must not name.
     const hosts = hostAccess.filter((host) => host === predecessor || state.members.has(host));
     missing.push({
       what: `host access to the network ${network.name}`,

@@ -10,7 +10,7 @@ import { type InventoryItem, inventoryOf, lostItems } from '../state/inventory.t
 import type { ClusterState } from '../state/state.ts';
 import { lostRevocations, tokenListsOf } from './revocations.ts';
 
-/** What a host's state holds, as far as a user would miss it. */
+/** The parts of a host's cluster state whose loss a user would notice. */
 export interface Contents {
   readonly inventory: readonly InventoryItem[];
   /** The valid and the revoked tokens; undefined from versions up to 0.9.0, which do not send them. */

@@ -28,7 +28,8 @@ import { survey } from './survey.ts';
 
 const INTERVAL_MS = 2_000;
 /**
- * The pause between updates while the only finding is that learners say this host has lost changes, which may last long.
+ * The pause between updates while the only finding is a claim by learners that this host has lost changes. Such a
+ * claim may persist for a long time.
  */
 const CLAIM_INTERVAL_MS = 10_000;
 /**
@@ -36,7 +37,7 @@ const CLAIM_INTERVAL_MS = 10_000;
  * heartbeats.
  */
 const IGNORING_MS = 6_000;
-/** The most learners that are asked for their settings because they say that this host has lost changes. */
+/** The maximum number of learners to query among those that claim that this host has lost changes. */
 const CLAIMANTS_MAX = 8;
 
 /** The responses to a survey; null if none was needed, or the first is under way. */
@@ -196,9 +197,9 @@ export class RecoveryPlanWatch implements AsyncDisposable {
   }
 
   /**
-   * Whether the other hosts must be asked for their status. With a quorum that is not needed for a rolled-back or damaged
-   * host, which can simply rejoin. The exception is if this host is a learner that has refused a peer's session: the
-   * voters may still accept that peer.
+   * Whether the other hosts must be asked for their status. While the cluster has a quorum, a rolled-back or
+   * damaged host can simply rejoin, so no survey is needed. The exception is a fault that this host, as a learner,
+   * knows only from refusing the peer's session: the voters may still accept that peer.
    */
   #needsSurvey(): boolean {
     const replica = this.#replica;
@@ -286,7 +287,7 @@ export class RecoveryPlanWatch implements AsyncDisposable {
       const { member, fault } = host;
       const { step } = advice;
       const isDamaged = fault?.kind === 'damaged';
-      // A damaged host rejoins by itself.
+      // Report no problem if the damaged host only has to wait or rejoin, because it rejoins by itself.
       if (isDamaged && (step.kind === 'rejoin' || step.kind === 'wait')) return [];
 
       return problem(isDamaged ? 'peer-database-damaged' : 'peer-rolled-back', {

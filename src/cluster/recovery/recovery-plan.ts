@@ -38,7 +38,7 @@ export interface Outside {
   readonly detectors: readonly AwaitedHost[];
   /** The ids of the hosts that are known to be rolled back or damaged. */
   readonly rolledBackOrDamaged: readonly string[];
-  /** The ids of the hosts that were asked, if the asking host may not know all members' addresses. */
+  /** The ids of the hosts that were queried. Set if the asking host may not know all members' addresses. */
   readonly asked?: readonly string[];
   /** One report from each running agent that the asking host reaches, including its own agent. */
   readonly reports: readonly Report[];
@@ -72,8 +72,8 @@ export interface Report extends NodeRef {
   /** The endpoint at which the host has responded; left out of this host's own report. */
   readonly endpoint?: Endpoint;
   /**
-   * The responder's evidence against other hosts' states. A learner's evidence counts too, because it decides only
-   * which losses are named, and never the step.
+   * The responder's evidence against other hosts' states. A learner's evidence counts too, because it affects only
+   * the warning about lost changes, never the advised step.
    */
   readonly objections?: Objections;
 }
@@ -82,7 +82,10 @@ export interface Report extends NodeRef {
 interface Objections {
   /** The ids of the voters that the host considers rolled back or damaged. */
   readonly rolledBackOrDamaged: readonly string[];
-  /** True if a leader has contradicted its committed entries, or if it leads without knowing the asking host. */
+  /**
+   * True if a leader has contradicted the responder's committed entries, or if the responder is a leader without a
+   * record of the asking host.
+   */
   readonly hasDiverged: boolean;
 }
 
@@ -137,7 +140,7 @@ export function dataAtRiskOf(step: Step, reports: readonly Report[]): DataAtRisk
     .find(({ name, hasQuorum }) => (isRejoin ? hasQuorum && name !== step.host : name === survivor?.host));
   if (kept === undefined) return null;
 
-  // A recovery replaces the states of all other hosts, a rejoin only that of its own.
+  // A recovery replaces the states of all other hosts; a rejoin replaces only the state of the rejoining host.
   const others = hostsWithMore(kept, reports).filter(({ name }) => !isRejoin || name === step.host);
   return others.length === 0 ? null : { kept, others };
 }
@@ -164,9 +167,10 @@ function survivorIn(step: Step): Survivor | null {
 }
 
 /**
- * The hosts that may have changes which `kept`, the host whose state survives, lacks. A host that merely lags behind is
- * left out: its settings differ too, but repeating them would undo later changes. A host that objects to `kept` counts
- * even with a shorter log, because `kept` may have written new entries since its rollback.
+ * The hosts that may have changes which `kept`, the host whose state survives, lacks. A host that merely lags
+ * behind is left out: its settings differ too, but reapplying them would undo later changes. A host that has
+ * diverged, or considers `kept` rolled back or damaged, counts even with a shorter log, because `kept` may have
+ * written new entries since its rollback.
  */
 export function hostsWithMore(
   kept: Pick<Report, 'id' | 'epoch' | 'lastTerm' | 'lastIndex'>,
@@ -194,8 +198,8 @@ function fromOutside(situation: Outside): Step {
 }
 
 /**
- * The step for a host without which the cluster was recovered. `reports` are those of the newest epoch, the
- * best first.
+ * The step for a host that has missed a recovery of its cluster. `reports` are those of the newest epoch, the best
+ * first.
  */
 function intoLaterEpoch(situation: Outside, reports: readonly Report[]): Step {
   const member = reports.find(({ hasQuorum }) => hasQuorum);
@@ -310,7 +314,7 @@ function afterDivergence(sides: Diverged['sides']): Step {
   const [kept, discarded] = chooseHistory(sides);
   if (!kept.leads && !discarded.isTrusted) return { kind: 'wait', host: kept.name, until: 'quorum' };
 
-  // A recovery ends every token, so only a rejoin needs the revocations to be repeated first.
+  // A recovery invalidates all tokens, so only before a rejoin must the discarded side's revocations be repeated.
   if (!kept.leads || !kept.listsOther) return { kind: 'recover', host: kept.name, isLearner: kept.isLearner };
 
   const contact = discarded.listsOther || kept.address === null ? {} : { contact: kept.address };

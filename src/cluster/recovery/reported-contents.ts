@@ -1,6 +1,6 @@
 /**
- * Keeps what other members last reported of their states, from which a running agent names the changes that a
- * recovery or rejoin would discard.
+ * Caches the contents of other members' copies of the cluster state, as they last reported them. A running agent
+ * uses them to list the changes that a recovery or rejoin would discard.
  */
 import type { Losses } from '../../api/problems/losses.ts';
 import { deadline } from '../../lib/async/deadline.ts';
@@ -43,7 +43,7 @@ export class ReportedContents {
     this.#reported = new Map((await Promise.all(requests)).flat());
   }
 
-  /** What `others` lose if the state of `kept` stays; null if that state is unknown. */
+  /** The changes that `others` lose if the state of `kept` replaces theirs; null if the state of `kept` is unknown. */
   losses(kept: Host, others: readonly Host[]): Losses | null {
     const [contents] = this.#contentsOf(kept);
     if (contents === undefined) return null;

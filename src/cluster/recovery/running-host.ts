@@ -54,8 +54,8 @@ export function adviceForDiskFault(
 ): Advice | null {
   const { replica, epoch, reports } = running;
   const own = memberByReplica(replica.state, replica.id);
-  // A voter whose session this learner has refused keeps running, because voters do not act on a learner's word. Then it
-  // is this learner that needs a recovery plan.
+  // If this host is a learner and the member whose session it refused is still running, plan the recovery of this host
+  // instead. Voters do not stop because a learner has refused them.
   const isRunning = fault === null && reports.some(({ id }) => id === member.nodeId);
   if (isRunning && own !== undefined && !replica.isVoter()) return adviceFor(running, own, epoch);
 
@@ -72,8 +72,8 @@ export function adviceForDiskFault(
 }
 
 /**
- * The address that a restored host must pass to `rejoin`, or null. Its files may know no present member but the
- * one that has detected its rollback, so it can do without an address only while that member runs.
+ * The address that a restored host must pass to `rejoin`, or null. The host that detected the rollback may be the only
+ * current member that the restored files list, so an address is needed unless that host is running.
  */
 function contactFor({ member, fault }: HostWithDiskFault, replica: Replica): string | null {
   const { id, raft, state } = replica;
@@ -100,9 +100,9 @@ function ownReport({ replica, epoch }: RunningHost): Report | null {
   return { ...rest, rolledBackOrDamaged, id: replica.identity.nodeId, epoch, sender: 'member', objections };
 }
 
-/** The responses to this host's survey, as far as they hold for the host that needs a recovery plan. */
+/** The responses to this host's survey, adapted for planning the recovery of `host`. */
 function reportsAbout(host: NodeId, { replica, reports }: RunningHost): readonly Report[] {
-  // A response may be older than the news that its sender has stopped.
+  // Ignore the responses of hosts that have reported a disk fault: they may date from before those hosts stopped.
   const stopped = replica.diskFaults.all.flatMap(({ member, fault }) =>
     fault === null ? [] : member.nodeId,
   );

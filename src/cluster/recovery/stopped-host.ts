@@ -51,7 +51,8 @@ export async function prognosisOf(host: StoppedHost, own?: Report, signal?: Abor
   const asked = detectorByAddress === undefined ? contacts : [...contacts, detectorByAddress];
   const reports = await survey({ identity, membership, epoch, fault: fault ?? undefined }, asked, signal);
 
-  // Responses are matched by id. So a detector with an unknown id is known to be missing only if no host has responded.
+  // Responses are matched to hosts by id. If only the address of the host that detected the rollback is known, that
+  // host counts as missing only when no host at all has responded.
   const missingByAddress =
     detectorByAddress !== undefined && reports.length === 0 ? [{ id: '', name: detectorByAddress.name }] : [];
   const isVoter = membership.known.some(({ nodeId }) => nodeId === id);
@@ -73,8 +74,8 @@ interface HostsToAsk {
   /** The contact that has detected the rollback, because it has seen a later state of this host. */
   readonly detector?: Contact | undefined;
   /**
-   * The host that has detected the rollback, if this host was rolled back to before that one joined, and so
-   * knows only its address.
+   * The host that has detected the rollback, if this host knows only its address, because the rolled-back state dates
+   * from before the detector joined.
    */
   readonly detectorByAddress?: Asked;
 }
@@ -92,8 +93,8 @@ function hostsToAsk(host: StoppedHost): HostsToAsk {
 }
 
 /**
- * The changes that the advised step would discard; null if there are none, or the host whose state stays no longer
- * responds.
+ * The changes that the advised step would discard; null if no data is at risk, or if the host whose state would be
+ * kept no longer responds.
  */
 export async function lossesIn(
   { dataAtRisk }: Prognosis,
@@ -162,8 +163,8 @@ export function markError(dataDir: string, mark: Mark): TsflannelError {
 }
 
 /**
- * The error for a copy whose original still runs, but without an agent. The copy is not marked, because the
- * original may be about to be shut down permanently.
+ * The error for a copied data directory whose original machine still serves the subnet, but runs no agent. The
+ * directory is not marked as a copy, because the original may be about to be shut down permanently.
  */
 export function subnetInUse(dataDir: string): TsflannelError {
   return TsflannelError.of(
@@ -175,7 +176,8 @@ export function subnetInUse(dataDir: string): TsflannelError {
 }
 
 function rollbackFix(step: Step): string {
-  // These commands would let a clone replace its original, if that is switched off and so went unnoticed.
+  // Add a warning for clones. A clone goes undetected while its original is switched off, and these steps would let
+  // it replace the original.
   const mayBeClone = step.kind === 'rejoin' || step.kind === 'join' || step.kind === 'join-with-new-ca';
   const forClone =
     ' On a clone of another host, run "tsflannel down --purge" instead, and join as a new host.';

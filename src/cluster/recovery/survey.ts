@@ -52,7 +52,10 @@ export async function survey(
   return reports.filter((report) => report !== null);
 }
 
-/** Fetches what the states of the hosts in `reports` hold. Hosts that do not respond again are left out. */
+/**
+ * Fetches the inventory and tokens in the cluster state of each host in `reports`. Hosts that do not respond this
+ * time are left out.
+ */
 export async function requestContents(
   { identity, membership }: { readonly identity: Identity; readonly membership: Membership },
   reports: readonly Report[],
@@ -123,7 +126,7 @@ async function askAt(
     const probe = await ask(session, { method: 'probe' }, signal);
     if (!isAnswer(probe, 'probe') || probe.clusterId !== membership.clusterId) return null;
 
-    // A learner could make up a later epoch, and so have this host join a cluster that the learner controls.
+    // Ignore a later epoch from an untrusted host: a learner could invent one to lure this host into its own cluster.
     const epoch = { number: probe.epoch, cas };
     if (compareEpochs(epoch, surveyor.epoch) > 0 && !contact.isTrusted) return null;
 
@@ -152,7 +155,8 @@ async function requestStatus(
   const answer = await ask(session, request, signal);
   const response = isAnswer(answer, 'standing') ? answer : null;
 
-  // A learner that was promoted while this host was away proves that with the CA key.
+  // A host on record as a learner may have been promoted while this host was away. It counts as a voter if it proves
+  // its leadership with the CA key.
   const { contact, epoch, probe } = responder;
   const mayBeVoter =
     contact.isTrusted ||

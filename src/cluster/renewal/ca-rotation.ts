@@ -21,8 +21,8 @@ import { type CaDuty, caDuty, holdersAfterSharing, isSharedWithAll } from '../st
 
 const INTERVAL_MS = 1_000;
 /**
- * How long the voters get to learn that this host may hold the key. The wait is limited, because a voter that
- * follows no leader would refuse the key forever.
+ * How long the other voters may take to apply the entry that lists this host as a holder of the CA key. The wait is
+ * limited, because a voter that follows no leader would refuse to send the key forever.
  */
 const LISTING_MS = 5_000;
 
@@ -48,7 +48,7 @@ export function startCaRotation(
   });
   let seen: readonly unknown[] = [];
   replica.onChange(() => {
-    // Most entries of the log do not concern the CA.
+    // Wake the worker only for a relevant change, because most log entries do not concern the CA.
     const { state, raft } = replica;
     const relevant = [state?.ca, raft.configuration, raft.role];
     if (relevant.some((value, index) => value !== seen[index])) worker.wake();
@@ -146,7 +146,7 @@ class CaRotation {
     if (earlier !== undefined && !holdsAny(credentials.caKeys, caCert))
       credentials.caKeys = [earlier, ...credentials.caKeys];
 
-    // A voter that has the key refuses it until it has applied the entry that lists this host as a holder.
+    // A voter that has the key refuses to send it until it has applied the entry that lists this host as a holder.
     const isNewHolder = performance.now() - this.#unlistedAtMs < LISTING_MS;
     if (isNewHolder && answers.some((answer) => answer?.kind === 'refused')) return 'elsewhere';
     const isNowhere = answers.every((answer) => answer?.kind === 'uncertain' || answer?.kind === 'ca-key');

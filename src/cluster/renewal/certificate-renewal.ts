@@ -68,7 +68,7 @@ export function startCertificateRenewal(replica: CertifiedReplica, dataDir: stri
     const { nodeCert, caCert } = certificates;
     const isPostdated = Date.now() < Math.min(startsAtMs, validFromMs(nodeCert));
     if (isPostdated && caCert === credentials.shown.caCert) {
-      // The new certificate is no better, so it is not worth a write.
+      // Do not store the new certificate: like the current one, it is dated in the future. Try again after a pause.
       const members = replica.state?.members.size ?? 0;
       redateAtMs = performance.now() + POSTDATED_PAUSE_MS + members * POSTDATED_PAUSE_MS_PER_MEMBER;
       return;

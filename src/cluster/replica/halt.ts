@@ -12,9 +12,8 @@ export type Halt =
   | { readonly kind: 'diverged' };
 
 /**
- * The texts that tell peers why a replica is halted. They are part of the protocol and must not be reworded.
- * A peer of any version takes every other text for the fault of a disk, and would advise repairing a disk
- * that is fine.
+ * The texts that tell peers why a replica is halted. They are part of the protocol and must not be reworded: a peer of
+ * any version reads any other text as a disk failure, and would advise repairing a healthy disk.
  */
 const TEXTS = {
   stalled: 'writes to the disk hang',

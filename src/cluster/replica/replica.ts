@@ -81,7 +81,7 @@ export interface ReplicaOptions extends RpcServerOptions {
    * storage loads.
    */
   readonly predecessor?: Replica | null;
-  /** Tests whether the subnet of a host that may be a copy is still up. */
+  /** Sends one ping, to test whether another host's subnet is still reachable. */
   readonly pingOnce?: typeof pingOnce;
   /**
    * Called when the replica has stopped permanently, and no longer votes or acknowledges log entries.
@@ -131,7 +131,7 @@ export class Replica implements AsyncDisposable {
   readonly sessions: Sessions;
   /** The leader that has contradicted a committed entry, and so has halted this replica. */
   conflictWith: ReplicaId | null = null;
-  /** The plan to regain a quorum, if more is known than that voters are missing. */
+  /** Returns advice on how to regain a quorum, for the `noQuorum` error; null if there is no specific advice. */
   quorumAdvice: () => string | null = () => null;
   readonly #options: ReplicaOptions;
   readonly #machine: ClusterStateMachine;
@@ -200,7 +200,7 @@ export class Replica implements AsyncDisposable {
       waitsItsTurn: (peer) => ref.replica?.directory.waitsItsTurn(peer) === true,
       prefersSession: (peer) => ref.replica?.directory.prefersSession(peer) === true,
 
-      // Whose messages count, and what follows from sessions and refusals.
+      // Which peers' messages are trusted, and the handlers for sessions and refusals.
       heeds: (peer, _, content) =>
         content !== undefined && ref.replica?.trust.messageCounts(peer, content) === true,
       onDisowned: (by) => {
@@ -478,7 +478,7 @@ export class Replica implements AsyncDisposable {
   get removedBy(): string | null {
     const { state } = this;
     if (state !== null && isRetired(state, this.id)) return 'the log';
-    // A member that has connected since its refusal had merely not applied this replica's record yet.
+    // Ignore the refusal of a member that has connected since: it had merely not applied this replica's record yet.
     if (this.#disownedBy === null || this.reachesAgent(this.#disownedBy)) return null;
     return this.trust.hasOutdatedCa(this.#disownedBy) ? null : this.nameOf(this.#disownedBy);
   }

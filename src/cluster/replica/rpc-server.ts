@@ -218,8 +218,8 @@ export class RpcServer {
     const { membership, founding, address } = this.#options;
     const { state, raft, credentials } = replica;
     const isLeader = raft.role === 'leader' && state !== null;
-    // Joining hosts need the leader's proof, and a member that has missed a promotion needs that of the new voter. Both
-    // connect anonymously for it.
+    // Prove to anonymous callers that this host holds the CA key. A joining host needs that proof from the leader,
+    // and a member that has missed a promotion needs it from the new voter. Both connect anonymously to get it.
     const authority = state !== null && caller.replica === null ? credentials.authority(state) : null;
     const leader = replica.knownVoters().find(({ replicaId }) => replicaId === raft.leader);
     const seenAt = parseIp(caller.remoteAddress);
@@ -250,7 +250,8 @@ export class RpcServer {
     const source = { address: caller.remoteAddress, subject: knownSubject(state, request) };
     const tooMany = this.#joinAttempts.refusal(source, performance.now());
     if (tooMany !== null) return refused(tooMany);
-    // Copies of one disk image may join at the same moment. The second must be checked against the record of the first.
+    // Serve one request per public key at a time. Copies of one disk image may join at the same moment, and the
+    // second must be checked against the member record of the first.
     const { publicKey } = request;
     if (this.#admitting.has(publicKey)) return { kind: 'uncertain' };
     this.#admitting.add(publicKey);

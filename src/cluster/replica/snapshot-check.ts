@@ -1,7 +1,7 @@
 /**
- * Halts a replica before a leader's snapshot of another history replaces its state, where the leader's list of applied
- * commands cannot tell (ancestry-check.ts): the leader is of an older version, has lost its list, or the replica is
- * older than the list.
+ * Halts a replica before its state is replaced by a leader's snapshot from a diverged history. This is the fallback for
+ * ancestry-check.ts, which relies on the leader's list of applied commands. That check has no answer when the leader
+ * runs an older version or has lost its list, or when the replica's last command predates the list.
  */
 import { HistoryConflictError, type RaftNode, type ReplicaId } from '../../../raft/index.ts';
 import { findContradiction, findLostNetwork } from '../state/ancestry-rules.ts';
@@ -20,7 +20,8 @@ export function checkSnapshots(
   machine: ClusterStateMachine,
   isConfirmedBy: (leader: ReplicaId) => boolean,
 ): void {
-  // The commit index is saved lazily, so before a crash this host may have applied its whole log, and acted on it.
+  // Track whether the whole log has been replayed. The commit index is saved lazily, so before a crash this host may
+  // have applied its whole log, and acted on it.
   const { applied, last } = node.summary();
   let hasReplayed = applied >= last.index;
   node.onApplied((index) => {
@@ -31,7 +32,8 @@ export function checkSnapshots(
     if (leader !== null && isConfirmedBy(leader)) return;
     const self = memberByReplica(current, id);
     let subject = findContradiction(current, received);
-    // `findLostNetwork` assumes that this host's disk was not rolled back, so it may overrule only a sole voter.
+    // `findLostNetwork` assumes that this host's disk was not rolled back, so it is trusted against the leader only if
+    // the leader is the sole voter.
     if (self !== undefined && hasReplayed && configuration.voters.length === 1)
       subject ??= findLostNetwork(current, received, self);
     if (subject === undefined) return;

@@ -12,7 +12,7 @@ const STALL_TICKS: number = (STALL_SECONDS * 1_000) / TICK_MS;
 /** Wraps a storage. Calls `onChange` when a write is overdue, and again when no write is overdue any more. */
 export function watchForStalls(storage: RaftStorage, onChange: (isStalled: boolean) => void): RaftStorage {
   let overdue = 0;
-  /** For each write in progress, a function that restarts its time unless it is overdue. */
+  /** For each write in progress, a function that restarts the write's timer unless the write is already overdue. */
   const restarts = new Set<() => void>();
   async function watch(write: Promise<void>): Promise<void> {
     let ticks = 0;

@@ -31,7 +31,7 @@ const historyPosition = openObject({
   isLeader: boolean,
   isOnlyVoter: boolean,
   lastIndex: integer(0),
-  /** The state is the same at every index from its last command, `stateIndex`, to `appliedIndex`. */
+  /** The log index of the last applied command. The state is the same at every index from there to `appliedIndex`. */
   stateIndex: integer(0),
   appliedIndex: integer(0),
   digest,
@@ -70,7 +70,10 @@ export type HistoryQuery = ObjectOf<typeof HISTORY_REQUEST>;
 
 export const HISTORY_RESPONSE = {
   position: historyPosition,
-  /** What the state says of the sender's replica. `replaced`: its host has joined again, under a later replica id. */
+  /**
+   * The status of the requester's replica in the responder's state. `replaced`: its host has joined again, under a
+   * later replica id.
+   */
   sender: oneOf('member', 'replaced', 'unknown'),
   inventory: optional(list(openObject({ label, digest }), INVENTORY_ITEMS_MAX)),
   /** The responder's description of itself, and its tokens. Both are sent only with the inventory. */

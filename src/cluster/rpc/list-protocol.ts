@@ -26,7 +26,7 @@ const VERSION = {
   /** The run of the list's owner, and the number of the version within that run. */
   run,
   sequence: integer(0),
-  /** A log index at which the owner has seen the log equal this list; null until then. */
+  /** A log index at which the owner saw that the log's copy of its list equals this version; null until then. */
   settledAt: nullable(integer(0)),
   /** True if the sender has the list from another voter, and not from its owner. */
   isRelayed: boolean,
@@ -58,8 +58,8 @@ export type ListVersion = Parsed<typeof listVersion>;
 const referenceText = text(/^\d{1,16} [\w-]{0,64} \d{1,16}$/);
 
 /**
- * Parses a reference, which replaces the offer of a list that the reader's log has: the owner's replica id,
- * `run` and `sequence`.
+ * Parses a reference: the owner's replica id, `run` and `sequence`. A reference is sent in place of a full offer if
+ * the receiver's log already has the list.
  */
 function reference(value: unknown): string {
   const parsed = referenceText(value);

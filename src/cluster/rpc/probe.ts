@@ -39,8 +39,8 @@ export async function probe(
 }
 
 /**
- * True if the host at an endpoint proves the key of a CA. `trustedCas` gets the host's certificates, and returns the CAs that
- * count, or none to reject the host.
+ * True if the host at `endpoint` proves that it holds the key of a trusted CA. `trustedCas` gets the host's
+ * certificates, and returns the CAs to trust, or none to reject the host.
  */
 export async function hasCaKeyAt(
   endpoint: Endpoint,
@@ -72,7 +72,10 @@ export async function isEpochAt(
   return answers.some((answer) => answer?.epoch === membership.epoch);
 }
 
-/** True if a host that `verify` rejects claims an earlier epoch of the cluster of a contact that `verify` accepts. */
+/**
+ * True if the host at `rejected`, which `verify` does not accept, has missed a recovery: it claims the same cluster
+ * as a verified contact, but an earlier epoch.
+ */
 export async function hasMissedRecovery(
   rejected: Endpoint,
   contacts: readonly Endpoint[],

@@ -103,15 +103,15 @@ const REQUESTS = {
     featureLevel: integer(0),
   },
   /**
-   * Asks for a new replica id in place of `retired`, for a member whose database is damaged. With `isManual`, which only
-   * the command `rejoin` sets, it also replaces a later id.
+   * Asks for a new replica id in place of `retired`, for a member whose database is damaged. With `isManual`, which
+   * only the command `rejoin` sets, the member's current id is replaced even if it is newer than `retired`.
    */
   rejoin: { ...SIGNED, retired: replicaId, isManual: flag },
   /** Compares committed histories. A sender without a member's session adds `signed`. */
   history: { ...HISTORY_REQUEST, signed: optional(openObject({ ...SIGNED, nodeCert: pem, caCert: pem })) },
   /**
-   * Asks for a replica's status, which decides the recovery plan of a host that cannot connect, and tells of the
-   * sender's own fault.
+   * Asks for a replica's status, from which a host that cannot connect works out its recovery plan. The request also
+   * reports what is wrong with the sender's data directory.
    */
   standing: { ...SIGNED, ...REPLICA_STATUS_REQUEST },
   /** Asks the leader of `term` whether its history has the sender's last command. */
@@ -119,8 +119,8 @@ const REQUESTS = {
   /** Releases the leases that the cluster keeps for a removed host. */
   'return-leases': SIGNED,
   /**
-   * Asks whether the sender, which has a new address, is still running elsewhere. With `pingsSubnet` a response from its
-   * subnet counts as well.
+   * Asks whether another machine is running with the identity of the sender, whose address has changed. With
+   * `pingsSubnet`, a reply to a ping into the sender's subnet also counts as such a machine.
    */
   presence: { ...SIGNED, pingsSubnet: boolean },
   /** Asks the leader to put a command into the log. */
@@ -204,7 +204,7 @@ const ANSWERS = {
   },
   /** The subnets that are free now; none if the cluster kept nothing for the host. */
   'leases-returned': { subnets: list(cidr, LIST_MAX) },
-  /** What responds elsewhere in the sender's name: its agent, or only the kernel that has its subnet. */
+  /** What responds on another machine with the sender's identity: an agent, or only the kernel (to a subnet ping). */
   presence: { found: oneOf('agent', 'subnet', 'nothing') },
   /** The log index of a proposed command, and the state machine's result. */
   applied: { index: integer(0), result },
@@ -219,7 +219,10 @@ const ANSWERS = {
   'not-leader': { leader: nullable(replicaId) },
   whereabouts: {
     known: addressList,
-    /** The connected members that cannot write. They are not in `known`, whose voters count as able to vote. */
+    /**
+     * The connected members that cannot write. They are left out of `known`, because voters listed there count as
+     * able to vote.
+     */
     halted: optional(addressList),
   },
   'try-connect': {

@@ -36,7 +36,7 @@ function continuesConfig(earlier: ClusterState, later: ClusterState): boolean {
 
 /**
  * Whether the later members can follow from the earlier ones. Each replica id is assigned once, and a retired one
- * never returns. So a member with an older id must be in both states.
+ * never returns. So a member of `later` whose id was assigned before `earlier` must also be in `earlier`.
  */
 function continuesMembers(earlier: ClusterState, later: ClusterState): boolean {
   if (later.nextReplicaId < earlier.nextReplicaId) return false;

@@ -33,8 +33,8 @@ export class AppliedCommands {
   }
 
   /**
-   * Cuts the list back to `stamp`, which is that of a snapshot or of the first command. A list without that stamp
-   * may be of another history, so it is discarded.
+   * Drops the commands after `stamp`, which belongs to a restored snapshot or to the first command. If the list lacks
+   * that stamp, the list may belong to another history, so it restarts with only `stamp`.
    */
   resumeAt(stamp: Stamp): void {
     const place = this.#stamps.findLastIndex((own) => isSame(own, stamp));

@@ -176,7 +176,7 @@ const COMMANDS = {
   /** Starts the removal of a named network. Its range stays reserved until every host has confirmed the removal. */
   'network-remove': { id: networkId },
   'network-confirm-removal': { nodeId, id: networkId },
-  /** Forwards these ports, in place of any with the same numbers. */
+  /** Adds forwarded ports, and replaces existing ones with the same numbers. */
   'port-add': { ports: portMappings, ...PORT_HOSTS },
   'port-remove': { ports: portRanges },
   /** Replaces what a target host reports about the ports that are forwarded to it. */

@@ -67,8 +67,8 @@ export class ClusterClock {
   }
 
   /**
-   * Sets the clock by the leader's. False if that is not possible yet. Throws TsflannelError if the quorum is lost
-   * meanwhile.
+   * Synchronizes this clock with the leader's. Returns false if that is not possible yet. Throws TsflannelError if
+   * the quorum is lost meanwhile.
    */
   async synchronize(signal: AbortSignal): Promise<boolean> {
     const { id, raft } = this.#replica;

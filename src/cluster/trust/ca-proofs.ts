@@ -67,8 +67,8 @@ export class CaProofs {
   }
 
   /**
-   * For how long this host has known of a CA that is too far ahead to be verified; null if it has met none
-   * since it lost its leader. Any host can present such a CA, so this may only change advice.
+   * For how long this host has known of a CA that is too many replacements ahead to be verified; null if it has met
+   * none since it lost its leader. Any host can present such a CA, so this value must never grant trust.
    */
   get outrunForMs(): number | null {
     const staleMs = this.#replica.staleMs();
@@ -123,9 +123,9 @@ export class CaProofs {
   }
 
   /**
-   * Whether a voter has vouched for this key of a replica. Vouching expires when the configuration or the CA
-   * changes, unless the replica is this host's leader: its log may change both before the entry with its own
-   * member record arrives.
+   * Whether a voter has vouched for this key of a replica. Vouching expires when the configuration or the CA changes,
+   * unless the replica is this host's leader: the entries that the leader sends may change both before the leader's
+   * own member record arrives.
    */
   #isVouchedFor(replicaId: ReplicaId, publicKey: string): boolean {
     const vouched = this.#vouched;

@@ -25,7 +25,7 @@ export function positionOf(raft: RaftSummary, state: ClusterState, isOnlyVoter: 
   };
 }
 
-/** What a state says of a host that claims a replica id. */
+/** The membership status, according to `state`, of a host that claims a replica id. */
 export function membershipIn(
   state: ClusterState,
   nodeId: NodeId,
@@ -38,8 +38,8 @@ export function membershipIn(
 }
 
 /**
- * Compares another host's response with two positions of this host. `before` is from before the response, and
- * includes this host's own join. `after` is from after the response.
+ * Compares another host's history with this host's. `before` and `after` are this host's positions before and after
+ * the response. `before` must include the log entry of this host's join.
  */
 export function compareHistories(
   before: HistoryPosition,

@@ -60,8 +60,8 @@ export async function compareWithLearner(
 }
 
 /**
- * The first clear verdict from comparing the response with each of `positions`. These are this host's, oldest
- * first, and the last one is from after the response.
+ * The first verdict other than `undecided` from comparing the learner's response with each of `positions`.
+ * `positions` are this host's recent states, oldest first; the last was recorded after the response arrived.
  */
 function verdictAtAny(positions: readonly HistoryPosition[], response: AnswerOf<'history'>): Verdict {
   const latest = positions.at(-1);

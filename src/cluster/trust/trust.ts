@@ -61,8 +61,9 @@ export class Trust {
   readonly #options: TrustOptions;
   readonly #turns = new VoteTurns();
   /**
-   * When the next proof may be requested, by peer and occasion. Each occasion has its own pause, because
-   * versions up to 0.9.0 fail the proof as candidates, and pass it once they lead.
+   * When the next proof of the CA key may be requested, by peer and occasion (the kind of message or claim that
+   * prompted the request). Each occasion has its own pause, because versions up to 0.9.0 fail the proof as
+   * candidates, and pass it once they lead.
    */
   readonly #nextProofMs = new Map<string, number>();
   /**
@@ -102,7 +103,10 @@ export class Trust {
     return counts(statement, this.#roles, peer);
   }
 
-  /** Like `counts`, for a peer's claim about this host. A voter reports a claim that does not count. */
+  /**
+   * Whether this host acts on a peer's claim about this host. If not, the peer is asked to prove that it holds the CA
+   * key, and this host, if it is a voter, reports the claim.
+   */
   countsOrReport(claim: Statement & ClaimKind, peer: Speaker): boolean {
     if (claim === 'removal' && peer !== undefined && this.hasOutdatedCa(peer)) return false;
     if (this.counts(claim, peer)) return true;
@@ -209,7 +213,7 @@ export class Trust {
 
   async #checkLeader(peer: ReplicaId): Promise<void> {
     const outcome = await this.#requestProof(peer, 'leader');
-    // If this host's CA is outdated, a healthy leader fails the proof too.
+    // Do not report the peer if this host's CA is outdated, because a healthy leader then fails the proof too.
     if (this.proofs.outrunForMs !== null) return;
     if (outcome === 'failed' && this.#replica.raft.leader === null) this.claims.note('leadership', peer);
   }

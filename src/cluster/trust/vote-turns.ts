@@ -7,8 +7,8 @@ import type { ReplicaId } from '../../../raft/index.ts';
 import { backoffMs } from '../../lib/async/backoff.ts';
 
 /**
- * The bounds of the pause before such a vote. The shortest exceeds two election timeouts, and the longest an
- * election on the slowest disks.
+ * The bounds of the pause before a vote for a candidate that is not a known voter. The minimum exceeds two election
+ * timeouts, and the maximum exceeds the duration of an election on the slowest disks.
  */
 const PAUSE_MS_MIN = 5_000;
 const PAUSE_MS_MAX = 60_000;
@@ -16,7 +16,7 @@ const PAUSE_MS_MAX = 60_000;
 /** Tracks when each candidate may get its next vote. All times count from when this host lost its leader. */
 export class VoteTurns {
   /**
-   * How many votes each candidate has had, and when it had the last. They are counted apart, so that a faulty
+   * How many votes each candidate has had, and when it had the last. Votes are counted per candidate, so that a faulty
    * candidate does not use up the turns of a real voter.
    */
   readonly #taken = new Map<ReplicaId, { readonly count: number; readonly atMs: number }>();

@@ -25,8 +25,8 @@ export interface Prober extends RpcClient {
 }
 
 /**
- * Has each prober connect to each target, of which there may be CONNECT_TARGETS_MAX. A prober that is not responding,
- * or runs a version below feature level 7, contributes no attempts.
+ * Has each prober connect to each target (at most CONNECT_TARGETS_MAX), and returns the results. A prober that is
+ * not responding, or runs a version below feature level 7, contributes no attempts.
  */
 export async function attemptConnections(
   replica: Prober,

@@ -23,9 +23,9 @@ export function failedProbers(
 }
 
 /**
- * The candidates that must not be promoted together with the others: those that a voter cannot connect to. If
- * the voters reach all candidates but these cannot reach each other, only one candidate is returned: the rest
- * may work with its replacement.
+ * The candidates to exclude from a promotion: those that some voter cannot connect to. If the voters reach all
+ * candidates, but the candidates cannot all reach each other, only one is excluded, because the rest may be able to
+ * reach its replacement.
  */
 export function blockedCandidates(
   attempts: readonly Attempt[],

@@ -105,7 +105,8 @@ export class VoterChanges {
     checks.reviewVoters(current.voters.filter(isActive));
     checks.reviewCandidates(
       current.voters.filter((voter) => !demoted.includes(voter)),
-      // Candidates probe each other, and a failed probe blocks its target. So leave out those that will not be promoted.
+      // Leave out candidates that will not be promoted: candidates probe each other, and a failed probe blocks the
+      // promotion of the probed host.
       candidates
         .filter(({ replicaId }) => !mayDiffer(replicaId))
         .map(({ replicaId, wantsVoter }) => ({ id: replicaId, isRequested: wantsVoter === true })),

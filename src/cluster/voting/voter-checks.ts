@@ -28,9 +28,12 @@ const PAUSE_MS_MAX = 600_000;
  * somebody may be fixing it.
  */
 const REPORTED_PAUSE_MS_MAX = 30_000;
-/** How long the leader must have accepted no connection before it transfers leadership. */
+/** How long connection attempts to the leader must have been failing before it transfers leadership. */
 const TRANSFER_AFTER_MS = 5_000;
-/** How long a voter must have accepted no connection before it is replaced. A firewall reload takes less. */
+/**
+ * How long connection attempts to a voter must have been failing before the voter is replaced. This is longer than a
+ * firewall reload takes.
+ */
 const REPLACE_AFTER_MS = 30_000;
 
 export interface VoterChecksOptions {
@@ -115,8 +118,8 @@ export class VoterChecks {
       .map(({ id }) => id);
     if (due.length === 0) return;
     const blocked = this.blockedLearners;
-    // Repeat the probe from a candidate that failed to connect before, as long as the two could be promoted
-    // together.
+    // Besides the voters, probe from each candidate that failed to connect to the target before, as long as the two
+    // could be promoted together.
     const isPartner = (id: ReplicaId): boolean => !blocked.has(id) && candidates.some((one) => one.id === id);
     const probersOf = (id: ReplicaId) => [...voters, ...(blocked.get(id) ?? []).filter(isPartner)];
     this.#start('candidates', [...new Set(due.flatMap(probersOf))], due, (attempts) => {
@@ -127,7 +130,8 @@ export class VoterChecks {
   /** Has the connected voters check each other if they have changed, or a pause is over. */
   reviewVoters(connected: readonly ReplicaId[]): void {
     const voters = connected.join();
-    // A voter that is down is not blocked, and PeerHealth decides when to replace it.
+    // Forget the failures of disconnected voters. They are down, not blocked, and PeerHealth decides when to replace
+    // them.
     for (const id of this.#voters.keys()) if (!connected.includes(id)) this.#voters.delete(id);
     const isCurrent =
       this.#checked?.voters === voters && performance.now() - this.#checked.atMs < PAUSE_MS_MAX;

@@ -64,8 +64,8 @@ export const HOST_QUERIES = {
     allowed: 'member',
     response: hostView,
     timeoutMs: 5_000,
-    // `way` is the path by which packets come in, with `vxlan` for any tunnel. `PacketQuery` explains the last two
-    // fields; older agents ignore them, which their response shows.
+    // `way` is the path by which packets come in, with `vxlan` for any tunnel. `PacketQuery` explains `port` and
+    // `seenAt`. Older agents ignore these two fields, and the sender can tell that from the response.
     request: {
       version: oneOf(1),
       src: address,
@@ -76,8 +76,8 @@ export const HOST_QUERIES = {
     },
   },
   /**
-   * The status of the host that runs the replica `of`. Learners get a reduced one. With `withoutVoting`, the host does
-   * not query the voters for it; older agents ignore that.
+   * The status of the host that runs the replica `of`. Learners get a reduced status. `withoutVoting` leaves out the
+   * parts that take a query to every voter; older agents ignore the flag.
    */
   status: {
     allowed: 'member',
@@ -152,8 +152,8 @@ export const HOST_QUERIES = {
       runtime: oneOf('Docker', 'Podman'),
       faults: list(portFault, FORWARDED_PORTS_MAX),
       /**
-       * The faults with the cause `other-protocol`. They are separate, because agents up to 0.6.0 would reject `faults`
-       * with one.
+       * The faults with the cause `other-protocol`. They have their own field, because agents up to 0.6.0 would
+       * reject a `faults` list that contains this cause.
        */
       protocolFaults: optional(list(portFault, FORWARDED_PORTS_MAX)),
     }),
@@ -202,7 +202,10 @@ export const HOST_QUERIES = {
     timeoutMs: 5_000,
     needsOpenSession: true,
   },
-  /** A digest of each volume and directory of a Compose project that the host's containers can write to, and of what `spread` has placed. */
+  /**
+   * A digest of each Compose volume and directory that the host's containers can write to, and of the state of each
+   * service in the projects that `spread` has placed.
+   */
   'project-data': {
     allowed: 'member',
     request: {},

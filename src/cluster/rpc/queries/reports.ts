@@ -24,7 +24,7 @@ import {
 import { LABEL } from '../../state/containers/names.ts';
 import { replicaId } from '../../state/members/member.ts';
 
-/** The most containers and flows of one host. */
+/** The most containers, and the most flows, that one host reports. */
 export const CONTAINERS_MAX = 2_000;
 export const FLOWS_MAX = 2_000;
 /** The size limit of one host's containers, as JSON. */
@@ -32,11 +32,14 @@ export const CONTAINER_BYTES_MAX: number = 1 << 20;
 /** How many removed containers, and how many failed lookups, a host remembers. */
 export const REMOVED_MAX = 128;
 export const LOOKUPS_MAX = 128;
-/** The most containers that have refused connections and whose sockets a host reads. */
+/** The most containers whose listening sockets a host reads to explain refused connections. */
 export const REFUSING_MAX = 8;
 /** The most containers of one named network, running ones first. A Linux bridge has at most 1,024 ports. */
 export const NETWORK_CONTAINERS_MAX = 1_024;
-/** The most ranges that one host reports: one for each /16 of the largest pool, and for each wider range in it. */
+/**
+ * The most address ranges that a host reports as in use. It reports at most one for each /16 of the largest address
+ * pool, and one for each range wider than a /16.
+ */
 export const RANGES_MAX = 512;
 
 const sentence = (value: unknown): string => printable(string(value).slice(0, 1_024));
@@ -48,14 +51,14 @@ export type HostContainer = Parsed<typeof hostContainer>;
 export const containerReport = openObject({
   /** A digest of the containers. */
   version: name,
-  /** The host's containers; null if the request has named this version, so that the sender has them. */
+  /** The host's containers; null if the request named this `version`, which means that the requester has them. */
   containers: nullable(list(hostContainer, CONTAINERS_MAX)),
   /**
    * The removed containers, sent with `containers`. They have a list of their own, because older versions
    * would show them as present.
    */
   removed: optional(list(hostContainer, REMOVED_MAX)),
-  /** False if the container runtime cannot be read, so that the empty list says nothing. */
+  /** False if the container runtime cannot be read. An empty list then does not mean that there are no containers. */
   isKnown: boolean,
   truncated: boolean,
   warnings,
@@ -71,14 +74,14 @@ export const flowReport = openObject({
   flows: list(flow, FLOWS_MAX),
   denials: optional(list(denial, DENIALS_MAX)),
   egressDenials: optional(list(egressDenial, DENIALS_MAX)),
-  /** The short names for which containers have got no address. */
+  /** The failed DNS lookups of short names, by container. */
   lookups: optional(
     list(
       openObject({ container: name, name: text(LABEL), count: integer(0), ageSeconds: integer(0) }),
       LOOKUPS_MAX,
     ),
   ),
-  /** The sockets of the host's containers that have refused connections. */
+  /** The listening sockets of each container on this host that has refused connections. */
   refusing: optional(list(openObject({ address: ip, listeners }), REFUSING_MAX)),
   truncated: boolean,
   warnings,

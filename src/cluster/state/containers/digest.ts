@@ -15,7 +15,7 @@ export const recordDigest: (record: object) => string = cached(digestOf);
 const jsonBytes = (value: unknown): number => Buffer.byteLength(canonicalJson(value));
 const recordBytes = cached<object, number>(jsonBytes);
 
-/** The bytes of a list's canonical JSON. */
+/** The size in bytes of a list's canonical JSON. */
 export const sizeOf: (list: readonly (object | string)[]) => number = cached((list) => {
   const commas = Math.max(0, list.length - 1);
   let bytes = '[]'.length + commas;

@@ -96,7 +96,7 @@ export function partDigests({
     recordDigest(ownedNames),
     groupsDigest(groups),
     recordsDigest(identities),
-    // Agents below feature level 10 know no such part.
+    // Omit this digest if there are no publications, because agents below feature level 10 do not compute it.
     ...(publications.length > 0 ? [recordsDigest(publications)] : []),
   ];
 }

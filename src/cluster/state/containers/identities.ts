@@ -93,7 +93,7 @@ export function allowedIdentities(state: NetworkSlices, host: NodeId, identities
   return allowed.length === identities.length ? identities : allowed;
 }
 
-/** The bytes of JSON that a host's identities may take beside those of the other hosts. */
+/** The most bytes of JSON that a host's identities may take, given what the other hosts' identities already use. */
 export function identityRoom(all: ReadonlyMap<NodeId, Identities>, host: NodeId): number {
   let usedByOthers = 0;
   for (const [other, identities] of all) if (other !== host) usedByOthers += sizeOf(identities);

@@ -14,12 +14,12 @@ export const LABEL_CHANGES = {
 };
 export type LabelChanges = ObjectOf<typeof LABEL_CHANGES>;
 
-/** Identifies what the containers of a group have in common. */
+/** The key of a group: a digest of the network, labels and ports that its containers have in common. */
 export const groupKey: (group: Omit<LabelGroup, 'containers'>) => string = cached(
   ({ network, labels, ports }) => digestOf({ network, labels, ports }),
 );
 
-/** For each container of a group, a digest of all that is shared about it. */
+/** For each container of a group, a digest of the container's own fields and the group's key. */
 export const containerDigests: (group: LabelGroup) => readonly string[] = cached((group) =>
   group.containers.map((container) => digestOf([groupKey(group), container])),
 );

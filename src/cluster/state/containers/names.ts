@@ -49,7 +49,10 @@ const namedContainer = object({
   project: optional(nullable(text(LABEL))),
   /** The id of the named network. Left out on the shared network. */
   network: optional(networkId),
-  /** False while the container is paused, starting or unhealthy, or a replica that is stopping. Otherwise left out, and always below feature level 7. */
+  /**
+   * False while the container is paused, starting or unhealthy, or is a replica that is stopping. Left out otherwise,
+   * and always left out below feature level 7.
+   */
   healthy: optional(boolean),
   /** The service of which the container is a replica, on a named network. Needs feature level 8. */
   service: optional(text(LABEL)),

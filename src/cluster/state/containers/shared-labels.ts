@@ -65,8 +65,8 @@ export function selectLabels(labels: LabelGroup['labels'], prefixes: readonly st
 }
 
 /**
- * Whether a group's network, labels and ports are within the size limit for one container. A list of
- * containers repeats them for each container.
+ * Whether a group's network, labels and ports are within the size limit for one container. The limit is per container
+ * because a listing of containers repeats these fields for each one.
  */
 export const fitsContainer: (group: Omit<LabelGroup, 'containers'>) => boolean = cached(
   ({ network, labels, ports }) => sizeOf([{ network, labels, ports }]) <= CONTAINER_LABELS_BYTES_MAX,

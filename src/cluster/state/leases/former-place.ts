@@ -16,7 +16,7 @@ import { type Lease, leaseKey } from './lease.ts';
 
 export type Acquire = Extract<Proposal, { readonly kind: 'acquire' }>;
 
-/** This host's lease and slot from the cache on disk; null for what it did not have. */
+/** This host's former lease and slot, from the cache on disk. Each is null if the host had none. */
 export interface FormerPlace {
   readonly lastLease: Lease | null;
   readonly lastSlot: number | null;
@@ -44,7 +44,8 @@ export function withFormerPlace(state: ClusterState, plain: Acquire, former: For
   const command = isChosen || keepsSubnet(plain) || !keepsSubnet(exact) ? plain : exact;
   if (lastSlot === null) return command;
   const slotted = { ...command, slot: lastSlot };
-  // Once ephemeral hosts have been removed, the leader picks the slot of a command that names none, so it must be named.
+  // Always request the slot once ephemeral hosts have been removed, because the leader then picks the slot for a
+  // command that requests none.
   if (state.expired.length > 0) return slotted;
   return after(state, slotted).slots.get(nodeId) === after(state, command).slots.get(nodeId)
     ? command

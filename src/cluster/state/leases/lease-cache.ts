@@ -84,8 +84,8 @@ function checkedCache(value: unknown): LeaseCache {
 }
 
 /**
- * The lowest file format version that can hold the snapshot: 2 adds IPv6, 3 draining leases, 4 named
- * networks, 5 services and network options, 6 restrictions, 7 those of feature level 10 and forwarded ports.
+ * The lowest file format version that can hold the snapshot: 2 adds IPv6, 3 draining leases, 4 named networks, 5
+ * services and network options, 6 restrictions, 7 forwarded ports and the restrictions of feature level 10.
  */
 function formatVersion({ config, draining, networks, ports }: LeaseCache['snapshot']): number {
   if (ports !== undefined) return 7;

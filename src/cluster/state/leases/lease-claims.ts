@@ -91,7 +91,10 @@ export function newDevices(state: ClusterState, command: Announcement): readonly
   });
 }
 
-/** The refusal for a new MAC that another host has, or will have once it needs a device of that family; else null. */
+/**
+ * The error if a command announces a new MAC that belongs to another host; else null. The MAC derived from a member's
+ * id counts as taken even before that member has a device of that address family.
+ */
 export function macConflict(state: ClusterState, command: Announcement): UserError | null {
   for (const { family, mac } of newDevices(state, command)) {
     const lease = [...state.leases.values()].find(
@@ -118,7 +121,10 @@ function holderName({ members }: Pick<ClusterState, 'members'>, lease: Lease): s
   return members.get(lease.nodeId)?.name ?? `the host with the subnet ${leaseKey(lease)}`;
 }
 
-/** The leases of different hosts that have one MAC, as imported from flannel or accepted by an older leader. */
+/**
+ * The MACs that several hosts share, each with those hosts' leases. Such leases were imported from flannel, or accepted
+ * by a leader of an older version.
+ */
 const leasesSharingMacs = cached(
   (leases: ClusterState['leases']): readonly (readonly [Mac, readonly Lease[]])[] =>
     FAMILIES.flatMap((family) => {

@@ -36,7 +36,7 @@ import {
 } from './lease.ts';
 import { occupiedRanges, wideningAdvice } from './widening.ts';
 
-/** How long after its join the subnets that an ephemeral host inherits are kept from other hosts. */
+/** How long after an ephemeral host's join the subnets that it inherits stay reserved for it. */
 const INHERITANCE_MS = 60_000;
 
 export function acquire(state: ClusterState, command: AcquireCommand): Outcome {
@@ -75,7 +75,7 @@ export function acquire(state: ClusterState, command: AcquireCommand): Outcome {
   return { state: next, result: { kind: 'acquired', lease, reusedFrom } };
 }
 
-/** The subnets of the last host with the name of a new ephemeral host; none for any other host. */
+/** The subnets that a new ephemeral host inherits from the last host of the same name; none if it is not ephemeral. */
 function inheritedSubnets({ members, history: { tenures } }: ClusterState, nodeId: NodeId): readonly Cidr[] {
   const member = members.get(nodeId);
   if (member?.ephemeral === undefined) return [];

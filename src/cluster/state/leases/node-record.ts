@@ -35,9 +35,12 @@ const nodeLease = object({
   lease,
   runsFlannel: boolean,
   bondMacs: list(canonical('MAC address', parseMac), BOND_MACS_MAX),
-  /** The addresses from which the node sends, if it announces others. */
+  /** The source addresses of the node's packets, if they differ from the addresses that it announces. */
   sourceIps: optional(list(ip, FAMILIES.length)),
-  /** Whether the node lacks an address that it announces, so that only its neighbours see `sourceIps`. */
+  /**
+   * Whether the node announces an address that is not one of its local addresses. Only nodes on the same link then
+   * see its `sourceIps`.
+   */
   isBehindNat: flag,
 });
 export type NodeLease = Parsed<typeof nodeLease>;
@@ -80,8 +83,8 @@ export function isKubernetesNode(runDir: string): boolean {
 }
 
 /**
- * Throws TsflannelError (exit 6) on a Kubernetes node. For commands that act before the agent could refuse
- * them.
+ * Throws TsflannelError (exit 6) on a Kubernetes node. Commands that need a Raft cluster call this if they would
+ * otherwise act before the agent could refuse them.
  */
 export function requireNoKubernetes(runDir: string): void {
   if (isKubernetesNode(runDir)) throw new TsflannelError(needsRaftCluster());

@@ -394,10 +394,10 @@ function identityError({ nodeId, publicKey }: MemberProfile, known?: Member): Us
 }
 
 /**
- * Decides whether a joining host should be a voter; null leaves that to the cluster. The address is compared with
- * `--peers` only at the join, when the leader has verified it, so a member cannot become a voter by changing its
- * address. Hosts named by `--peers` vote, unless they join with `--learner` or a binding token. An
- * address behind NAT names no host, because others may share it.
+ * Decides whether a joining host should be a voter; null leaves that to the cluster. Hosts listed in `--peers` vote,
+ * unless they join with `--learner` or a binding token (one that keeps its hosts learners). An address behind NAT
+ * never matches `--peers`, because other hosts may share it. The address is compared only at the join, when the
+ * leader has verified it, so a member cannot become a voter by changing its address.
  */
 function roleAtJoin(
   state: ClusterState,

@@ -49,7 +49,10 @@ export function locationOf({ address, port, localAddress, behindNat, dnsName }: 
   return { address, port, ...nat, ...(dnsName && { dnsName }) };
 }
 
-/** Whether a host on record has the address of `location`. Behind NAT, where hosts share it, the local address counts too. */
+/**
+ * Whether two locations have the same address. If either is behind NAT, where hosts share an address, the local
+ * addresses must match too.
+ */
 export function isAt(recorded: Location, location: Location): boolean {
   const isShared = recorded.behindNat || location.behindNat;
   return (

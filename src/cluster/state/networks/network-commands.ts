@@ -52,8 +52,8 @@ export function updateNetwork(state: ClusterState, command: CommandOf<'network-u
 }
 
 /**
- * The error if another network already lists one of these `--egress-projects`; else null. A project's bridges
- * can follow only one network's limit.
+ * The error if another network already lists one of these `--egress-projects`; else null. A project's bridges can
+ * be subject to the egress restriction of only one network.
  */
 function listedTwice(
   { networks }: ClusterState,

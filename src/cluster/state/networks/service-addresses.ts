@@ -113,8 +113,8 @@ export function isReusable({ unusedSince }: ServiceAddress, now: ClusterTime): b
 }
 
 /**
- * A free address for a service. The search starts at a hash of the name, so a service that is newer than a restored
- * snapshot usually gets its address back.
+ * A free address for a service. The search starts at a hash of the name, so that after a snapshot is restored, a
+ * service that the snapshot lacks usually gets the same address again.
  */
 function freeAddress(all: readonly ServiceAddress[], range: Cidr, name: string): Ip {
   const taken = new Set(all.map(({ address }) => address));

@@ -1,6 +1,7 @@
 /**
- * The records of forwarded ports. An *entry host* takes a port's traffic, and a *target host* is one on which a container
- * publishes the port. Only voters name both; a target only reports the state of its containers. Pure.
+ * The records of forwarded ports. An *entry host* takes a port's traffic, and a *target host* is one on which a
+ * container publishes the port. Only voters can choose the entry and target hosts; a target only reports the state
+ * of its containers. Pure.
  */
 import { LEASES_MAX, PORT_MAX } from '../../../config/limits.ts';
 import {
@@ -59,7 +60,8 @@ function mappingList<T extends PortMapping>(parse: Parser<T>): Parser<readonly T
 }
 
 /**
- * What the data plane knows of forwarded ports. `slots` has the number of each entry host and target host.
+ * What the data plane knows of forwarded ports. `slots` has the slot (see `hostSlot`) of each entry and target
+ * host.
  */
 export const portsView = object({ list: forwardedPorts, slots: list(hostSlot, LEASES_MAX) });
 export type PortsView = Parsed<typeof portsView>;

@@ -1,4 +1,4 @@
-/** The commands of forwarded ports. Each can be repeated. Pure. */
+/** The state machine's commands for forwarded ports. Each is idempotent. Pure. */
 import type { NetworkConfig } from '../../../config/network-config.ts';
 import {
   FORWARDED_PORTS_MAX,
@@ -82,7 +82,7 @@ export function allowedPublications(
   return allowed.length === all.length ? all : allowed;
 }
 
-/** The error for a new configuration that would end the forwarding; else null. */
+/** The error for a new configuration that cannot carry the existing forwarded ports; otherwise null. */
 export function conflictWithPorts({ ports }: ClusterState, config: NetworkConfig): UserError | null {
   return ports.length === 0
     ? null
