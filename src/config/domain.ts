@@ -28,8 +28,8 @@ export const PREFER_LOCAL_LABEL = 'io.tsflannel.prefer-local';
 export const VOLUME_LABEL = 'io.tsflannel.volumes';
 
 /**
- * The label by which `spread` makes Compose recreate a service's containers, where no other setting of the
- * service changes.
+ * The label that `spread` adds to make Compose recreate a service's containers when none of the service's other
+ * settings changes.
  */
 export const SPREAD_LABEL = 'io.tsflannel.spread';
 /** The label of a network whose name `spread` has reserved. Its value is the Compose project. */

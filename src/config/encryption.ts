@@ -128,8 +128,8 @@ function readOptions(
 }
 
 /**
- * Reads WireGuard's `MTU`. A Raft cluster has IPv6's lower bound even in an IPv4 network, because members of earlier
- * versions cannot decode a lower value.
+ * Reads WireGuard's `MTU`. In a Raft cluster the minimum for IPv6 applies even to an IPv4 network, because members of
+ * earlier versions cannot decode a lower value.
  */
 function readMtu(options: FlannelFields, { ipv6, manager }: NetworkKind): number {
   const min = ipv6 || manager === 'raft' ? OUTER_MTU_MIN : MTU_MIN;

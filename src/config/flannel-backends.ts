@@ -35,7 +35,7 @@ export function backendSetting(type: string): string {
   return `"Backend": {"Type": "${NEAREST_BACKENDS.get(type) ?? type}"}`;
 }
 
-/** What else to know when leaving a backend, as sentences that each begin with a space. */
+/** Extra advice for a user who migrates from this backend of flannel. Empty, or begins with a space. */
 export function backendCaveat(type: string): string {
   if (type === 'ipsec')
     return " WireGuard keeps the traffic encrypted. Reboot each host afterwards, because flannel's IPsec policies would block it.";

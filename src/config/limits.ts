@@ -59,7 +59,10 @@ export const STATE_BYTES_MAX = 16 << 20;
  * that is not meant for larger clusters.
  */
 export const MEMBERS_MAX = 4_096;
-/** How many of the ephemeral hosts that were removed last can come back with `join --if-needed`. */
+/**
+ * How many removed ephemeral hosts are remembered, so that they can rejoin with `join --if-needed`. The most recently
+ * removed are kept.
+ */
 export const EXPIRED_MAX = 2 * MEMBERS_MAX;
 /** The most Nodes with `--kube-subnet-mgr`. Kubernetes itself supports 5,000. */
 export const KUBE_NODES_MAX = 20_000;

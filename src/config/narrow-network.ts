@@ -26,7 +26,7 @@ export interface NetworkUse {
   readonly current?: NetworkConfig;
 }
 
-/** The fewest bits that number the subnets of a network, which must hold at least four. */
+/** The minimum number of subnet bits in a network, which must hold at least four subnets. */
 const SUBNET_BITS_MIN = 2;
 
 /**
@@ -65,7 +65,8 @@ function chooseBlock(range: SubnetRange, family: Family, use: NetworkUse): Cidr 
   const hasBounds = compareIp(range.min, whole.min) > 0 || compareIp(range.max, whole.max) < 0;
   const current = use.current && subnetRange(use.current, family)?.network;
   if (used.length === 0 || !hasBounds || current === range.network) return undefined;
-  // A route that covers all subnets is a summary, such as 10.0.0.0/8 via a router. Our routes are more specific.
+  // Ignore a route that covers all subnets. It is a summary route, such as 10.0.0.0/8 via a router, and tsflannel's
+  // more specific routes take precedence.
   const obstacles = used.filter((one) => !cidrContains(one, range.min) || !cidrContains(one, range.max));
   if (current !== undefined && fits(current, range) && !obstacles.some((one) => cidrsOverlap(one, current)))
     return current;

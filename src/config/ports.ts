@@ -20,7 +20,10 @@ export interface PortRange {
 }
 
 export interface PortMapping extends PortRange {
-  /** The published port to which `first` leads. Only a single port can lead to another number. */
+  /**
+   * The published port to which `first` is forwarded. It can differ from `first` only for a single port, not a
+   * range.
+   */
   readonly target: number;
 }
 

@@ -129,8 +129,8 @@ export function networkEntry(entry: string): string | undefined {
 }
 
 /**
- * Whether an entry is an address, a subnet or a stray port, as in "api:80,443", which would all pass as names. Releases
- * have stored such entries, so only new input is checked.
+ * Whether an entry is an address, a subnet or a stray port, such as the 443 in "api:80,443". All of these would
+ * otherwise parse as names. Earlier releases have stored such entries, so only new input is checked.
  */
 export function isAddressOrPort(entry: string): boolean {
   return /^(\d[\d./:]*|\d+-\d+\/?)(tcp|udp)?$/.test(entry);
@@ -253,7 +253,7 @@ export function missingException({ policy }: Restrictions, { project, to, port }
   return owner === undefined ? target : `${owner}=${target}`;
 }
 
-/** Names what needs `PROJECTS_LEVEL` among these restrictions; null if nothing does. */
+/** The name, for messages, of the first restriction that needs `PROJECTS_LEVEL`; null if none does. */
 export function newerRestriction(restrictions: Restrictions): string | null {
   const { egress, egressProjects, allowFrom = [], allowTo = [] } = restrictions;
   if (egress === 'audit') return '"--egress audit"';

@@ -1,6 +1,7 @@
 /**
- * The feature level that each setting of the network configuration needs. An agent stops at a configuration in the log
- * that has a key unknown to it, so a new setting takes a new level and is left out while it has its default. Pure.
+ * The feature level that each setting of the network configuration needs. An agent halts when the log holds a
+ * configuration with an unknown key. So a new setting needs a new level, and is omitted from the configuration while it
+ * has its default value. Pure.
  */
 import type { WireguardConfig } from './encryption.ts';
 import { type BackendConfig, flatSettings, type NetworkConfig } from './network-config.ts';
