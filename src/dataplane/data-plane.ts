@@ -62,8 +62,8 @@ export interface DataPlaneOptions extends FirewallPassOptions {
 /** The delay between an address event and the firewall pass, because Docker gives a bridge several addresses in a row. */
 const ADDRESS_SETTLE_MS = 100;
 /**
- * The CPU limit for following the leases. A single new lease is followed at once. While hundreds of hosts join, their leases
- * are taken together, because a pass costs as much for one as for many.
+ * The CPU limit for applying lease changes. A single new lease is applied at once. While hundreds of hosts join, their
+ * leases are batched, because a pass costs as much for one lease as for many.
  */
 const CPU_LIMIT = { share: 0.25, burstMs: 1_000 };
 
@@ -159,7 +159,8 @@ export class DataPlane implements AsyncDisposable {
         try {
           await this.#cpu.charge(() => (isPeriodic ? pass.poll() : pass.run()));
         } finally {
-          // The tunnel and its routes wait for the first pass. The other routes need probes even if that pass fails.
+          // Let the probes start only now, because the VXLAN device and its routes wait for the firewall's ingress
+          // filter. Do so even if the pass failed, because the other routes need probes too.
           if (hasLeases) this.paths.noteRoutes();
         }
         // Call `onChange` even without a lease, because an agent whose subnet went to another host counts as ready.
@@ -171,7 +172,8 @@ export class DataPlane implements AsyncDisposable {
     this.#unsubscribes = [
       firewall.onChange(() => this.#firewallWorker.wake()),
       kernel.onEvent((event) => {
-        // The bridge of this host's containers may have come or gone, and lost events may have reported MACs.
+        // Run a firewall pass: an address event may mean that the containers' bridge was created or deleted, and an
+        // overflow may have lost events that reported MACs.
         if (event.kind === 'address' || event.kind === 'overflow')
           this.#firewallWorker.wake(ADDRESS_SETTLE_MS);
         if (pass.networks.noteEvent(event)) this.#firewallWorker.wake(ADDRESS_SETTLE_MS);
@@ -235,7 +237,7 @@ export class DataPlane implements AsyncDisposable {
     return this.#options.firewall.protection.networkRulesFailure;
   }
 
-  /** What this host lacks of iptables; undefined if nothing. */
+  /** Why iptables is not fully usable on this host; undefined if it is. */
   get iptablesLacks(): IptablesLack | undefined {
     return this.#options.firewall.iptablesLacks;
   }

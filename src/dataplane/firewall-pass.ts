@@ -174,8 +174,8 @@ export class FirewallPass {
   }
 
   /**
-   * Reads what an earlier agent has left protected. Must run before the first routes are computed, so that a
-   * restart removes no route that is protected, and adds none that is not.
+   * Finds the devices and named networks that the previous agent's rules still protect. Must run before the first
+   * routes are computed, so that a restart removes no protected route and adds no unprotected route.
    */
   async inherit(state: HostState): Promise<void> {
     if (this.#hasInherited) return;
@@ -316,7 +316,7 @@ export class FirewallPass {
     const { firewall, fastPath } = this.#options;
     if (config === null) {
       if (!this.#options.isPassive?.()) {
-        // The fast path bypasses the rules, so it goes first.
+        // Remove the fast path first, because it bypasses the rules.
         await fastPath?.remove();
         if (this.#config !== null) await firewall.remove();
       }
@@ -334,7 +334,10 @@ export class FirewallPass {
     this.#config = config;
   }
 
-  /** Applies the fast path. Its packets bypass the firewall's rules, so it is off while an address family has none. */
+  /**
+   * Applies the fast path. Its packets bypass the firewall, so it is off while any address family lacks firewall
+   * rules.
+   */
   async #applyFastPath(config: FirewallConfig | null): Promise<void> {
     const { firewall, fastPath } = this.#options;
     const failures = new Failures();

@@ -35,19 +35,20 @@ export interface HostState {
   /** The interfaces that the containers of this host are behind, by subnet. */
   readonly bridges: ReadonlyMap<Cidr, string>;
   readonly engine: FirewallEngine | null;
-  /** True if the agent keeps the CNI configuration. */
+  /**
+   * Whether to masquerade this host's subnets even without `--ip-masq`, because the agent manages the CNI
+   * configuration.
+   */
   readonly masqueradesPods?: boolean;
   /** Subnets of peers for which the packets are counted. */
   readonly counted: readonly Cidr[];
   /** The state of named networks; left out on a host that takes part in none. */
   readonly named?: NamedState;
-  /** The address families in which the firewall cannot check who sends. Left out if there are none. */
+  /** The address families in which the firewall cannot verify a packet's sender. Left out if there are none. */
   readonly unfiltered?: readonly Family[];
-  /** True while the tunnel for forwarded ports lacks its table, and so must not exist. */
+  /** True while the tunnel for forwarded ports lacks the nftables table that protects it, and so must not exist. */
   readonly isTransitUnfiltered?: boolean;
-  /**
-   * The addresses on which this host takes forwarded ports and whose replies use a separate routing table.
-   */
+  /** The addresses on which this host accepts forwarded connections whose replies use a separate routing table. */
   readonly sourceRoutes?: readonly SourceRoute[];
   readonly options: Pick<
     AgentOptions,

@@ -10,8 +10,8 @@ const FLANNEL_WIREGUARD_OVERHEAD_BYTES = 80;
 
 /**
  * The MTU of containers in both families, FLANNEL_MTU in subnet.env. With host-gw it is the MTU of the link, and the
- * route to a peer carries the path's MTU if that is smaller. Encryption does not change the value, so no container has
- * to be recreated, except where the MTU is flannel's.
+ * route to a peer carries the path's MTU if that is smaller. Unless `keepsFlannelMtu` is set, turning encryption on
+ * or off does not change the value, so no container has to be recreated.
  */
 export function containerMtu({ config, keepsFlannelMtu }: MtuInput, linkMtu: number): number {
   if (keepsFlannelMtu) return flannelMtu(config, linkMtu);

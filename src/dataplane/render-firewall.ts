@@ -67,7 +67,8 @@ function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family)
     behindNat.flatMap((peer) => leaseSide(peer, family)?.publicIp ?? []),
     family,
   );
-  // On a direct path, a peer's own programs send from its local address.
+  // Count the peers' on-link local addresses as member addresses, because on a direct path a peer's host processes
+  // send from that address.
   const neighbours = [...(state.localAddresses?.values() ?? [])].filter((ip) => onLink.has(ip));
   const allowedSources = config.AllowedSources?.filter((range) => cidrFamily(range) === family) ?? [];
   const senders = directSenders(state, tunnel, family);
@@ -96,8 +97,8 @@ function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family)
 }
 
 /**
- * The address and port at which the tunnel's outer packets arrive. Null if none of this family do: WireGuard
- * carries both families in one.
+ * The address and port at which the tunnel's outer packets arrive. Null if no outer packets use this family, as when
+ * WireGuard carries both families over the other one.
  */
 function tunnelEndpointOf({ host }: HostState, tunnel: Tunnel | null, family: Family): TunnelEndpoint | null {
   const ip = hostAddress(host, family);
@@ -105,8 +106,8 @@ function tunnelEndpointOf({ host }: HostState, tunnel: Tunnel | null, family: Fa
 }
 
 /**
- * The addresses of the peers with a direct path. Through a tunnel, and in an encrypted network, a host sends from its
- * subnet's base address.
+ * The on-link addresses from which peers' host processes send to containers over a direct path. Empty if the network
+ * is encrypted or uses only the tunnel, because a host then sends from its subnet's base address.
  */
 function directSenders({ leases, onLink }: HostState, tunnel: Tunnel | null, family: Family): readonly Ip[] {
   const backend = leases.config.Backend;

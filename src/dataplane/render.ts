@@ -155,7 +155,8 @@ export function renderKernel(input: KernelInput): DesiredState {
     const subnet = subnetOf(own, family);
     if (subnet === null) continue;
 
-    // Peers probe the base address of this host's subnet, also of one that the host is moving away from.
+    // Assign the base address of this host's subnet, because peers probe it. That includes any subnet that the host
+    // is moving away from.
     const iface = entries.devices.find(({ local }) => ipFamily(local) === family)?.name ?? 'lo';
     for (const held of [subnet, ...draining.flatMap((lease) => subnetOf(lease, family) ?? [])])
       addresses.push({ iface, address: hostCidr(cidrBase(held)) });
@@ -316,10 +317,10 @@ const PROBE_RULES: readonly Rule[] = Object.values(PROBE_ROUTING).map(({ priorit
 }));
 
 /**
- * The rule that makes packets to containers use the main table, where tsflannel's routes are, before any
- * foreign table. A VPN's table may have a wider route that matches, and a table for source-based routing has
- * only its gateway. The first IPv4 rule of a host slows down all its route lookups until it reboots, so the
- * IPv4 rule is added only beside a foreign one.
+ * The rule that makes packets to containers use the main table, where tsflannel's routes are, before any foreign
+ * table. A VPN's table may have a wider route that matches, and a table for source-based routing has only its
+ * gateway. The first IPv4 rule of a host slows down all its route lookups until it reboots, so the IPv4 rule is
+ * added only if the host already has a foreign IPv4 rule.
  */
 function networkRule(family: Family, to: Cidr): Rule {
   const rule = { family, priority: RULE_PRIORITY_NETWORK, to, mark: 0, mask: 0, table: MAIN_TABLE };

@@ -31,8 +31,8 @@ export async function findStartupProtection(
 ): Promise<StartupProtection> {
   const { links, routes } = await kernel.read();
   const exists = (device: string): boolean => links.some(({ name }) => name === device);
-  // A device that exists, such as flannel's, already carries traffic. So it is removed only if the kernel refuses the
-  // main table.
+  // Only a family without an existing device has to wait for the main table. An existing device, such as flannel's,
+  // already carries traffic, so it is removed only if the kernel refuses that table.
   const waiting = FAMILIES.filter((family) => {
     const devices = devicesOf(leases, family);
     return devices.length > 0 && !devices.some(exists);

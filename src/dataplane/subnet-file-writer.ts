@@ -42,7 +42,10 @@ export class SubnetFileWriter {
     return this.#isForeign ? [foreignSubnetFile(this.#options.path, this.#options.copyPath)] : [];
   }
 
-  /** Makes the next update write the file even if the lease is the same. An update that is under way does not count. */
+  /**
+   * Makes the next call of `update` write the file, even if the lease is unchanged. A call already under way is not
+   * affected.
+   */
   reset(): void {
     this.#isResetDue = true;
   }
@@ -64,7 +67,7 @@ export class SubnetFileWriter {
       await writeSubnetFile(path, file);
       log.info('subnet-file-written', `Wrote ${path}.`, { subnet: file.subnet, mtu: file.mtu });
     }
-    // A failure is only logged: the copy is for a Docker that starts without an agent.
+    // A failure is only logged, because Docker normally needs the copy only if it starts while no agent runs.
     await updateSubnetFile(copyPath, file).catch((error: unknown) => {
       log.error('subnet-file-not-copied', `Cannot write ${copyPath}.`, { err: error });
     });

@@ -10,7 +10,10 @@ import type { UdpEndpoint } from '../../linux/desired-state.ts';
 export interface DirectEndpoints {
   /** The public address with WireGuard's port. A NAT router may use another port. */
   readonly announced: UdpEndpoint;
-  /** The address on the host's interface; null if that is the public one, or if this host cannot be in its network. */
+  /**
+   * The address on the peer's interface; null if that is its public address, or if this host cannot be on the peer's
+   * local network.
+   */
   readonly local: UdpEndpoint | null;
   /** True if both hosts have the same public address, so that `local` probably works. */
   readonly sharesRouter: boolean;
@@ -36,7 +39,7 @@ function publicAddress({ Mode }: WireguardConfig, { attributes }: Lease): Ip | n
   return Mode === 'ipv4' ? attributes.publicIp : attributes.publicIpv6;
 }
 
-/** The address on a host's interface. Leases have a separate one only for IPv4. */
+/** The address on a host's interface. For IPv6 this is the public address, because leases record no other. */
 export function localAddress(config: WireguardConfig, lease: Lease): Ip | null {
   return (config.Mode === 'ipv4' ? lease.attributes.interfaceIp : null) ?? publicAddress(config, lease);
 }

@@ -36,7 +36,7 @@ export class Candidates {
     this.#direct = direct;
   }
 
-  /** The local endpoint, if there is reason to believe that it is the peer's. */
+  /** The peer's LAN endpoint if it probably reaches the peer: both hosts share a router, or it has worked before. */
   get likelyLocal(): UdpEndpoint | null {
     return this.#direct.sharesRouter || this.#local.hasWorked ? this.#direct.local : null;
   }
@@ -71,7 +71,10 @@ export class Candidates {
     if (kind === 'public') this.#source = source;
   }
 
-  /** Records a reply through a relay. Returns how many of its replies in a row were much faster than `current`. */
+  /**
+   * Records a reply through a relay. Returns how many consecutive replies through that relay were much faster than
+   * the relay in use, `current`.
+   */
   noteRelayReply({ ip }: UdpEndpoint, rttMs: number, current: UdpEndpoint): number {
     const used = ip === current.ip ? undefined : this.#relays.get(current.ip);
     const isFaster = used !== undefined && isMuchFaster(rttMs, used.rttMs);

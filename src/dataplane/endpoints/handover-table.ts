@@ -1,7 +1,8 @@
 /**
  * The nftables table that lets a busy peer move to another endpoint. WireGuard takes the source of every packet as the
- * peer's endpoint, so packets in flight undo a move at once. For a moment, the table makes those from the old endpoint
- * look as if they came from the new one. The kernel ends that by itself, also if the agent dies. Pure.
+ * peer's endpoint, so packets in flight undo a move at once. For a moment, the table rewrites packets from the old
+ * endpoint to look as if they came from the new one. The kernel times the rewriting out, even if the agent dies.
+ * Pure.
  */
 
 import { FAMILIES, ipFamily } from '../../lib/net/ip.ts';
@@ -33,7 +34,7 @@ export function handoverTables(moves: readonly Pick<Move, 'from' | 'to'>[], port
   const rules = moves.map(({ from, to }) => {
     const family = ipFamily(from.ip);
     const { ip } = FAMILY_WORDS[family];
-    // A packet cannot change its family, so it is lost instead.
+    // A packet cannot be rewritten to another address family, so drop it in that case.
     const action = ipFamily(to.ip) === family ? `${ip} saddr set ${to.ip} udp sport set ${to.port}` : 'drop';
     return `${ip} saddr ${from.ip} udp sport ${from.port} udp dport ${port} ${IS_DATA} ${ip} saddr . udp sport @tsf-leaving-${family} ${action}`;
   });

@@ -1,6 +1,6 @@
 /**
- * Keeps the handover table in the kernel while a contested move needs it: a change of a peer's endpoint that
- * packets in flight have undone before.
+ * Keeps the nftables table of handover-table.ts in the kernel during contested moves. A move changes a WireGuard
+ * peer's endpoint, and is contested if packets in flight have undone an earlier attempt.
  */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
@@ -14,7 +14,7 @@ export class Handovers implements AsyncDisposable {
   readonly #claim: TableClaim;
   /** Writes the table. A run never fails, because errors go to `problems`. */
   readonly #worker = new Worker({ run: () => this.#write(), onError: () => undefined });
-  /** The moves in the table, by public key. A move's time starts when it is first written. */
+  /** The moves in the table, by public key. A move expires HANDOVER_MS after it is first written. */
   readonly #moves = new Map<string, { readonly move: Move; endsAtMs: number | null }>();
   #port = 0;
   #problems: readonly Problem[] = [];

@@ -1,11 +1,15 @@
 /**
- * The peers that have proved their key at their local address. Only such an address may get clear text: two
- * private networks often use the same range, so the address may also be a foreign machine's. Pure.
+ * Records which peers have proved that they hold their WireGuard key at their local (private) address. Unencrypted
+ * traffic may go only to a proved address: private networks often use the same range, so an unproved address may belong
+ * to a foreign machine. Pure.
  */
 import type { Ip } from '../../lib/net/ip.ts';
 import type { PeerSearch } from './peer-search.ts';
 
-/** How long a proof is kept even if the tunnel works elsewhere, because the tunnel may not have moved yet. */
+/**
+ * How long a proof is kept although the tunnel is up at another endpoint, because the tunnel may not have moved to the
+ * local address yet.
+ */
 const KEPT_MS = 90_000;
 
 export class LocalProofs {

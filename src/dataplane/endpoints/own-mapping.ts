@@ -1,7 +1,8 @@
 /**
- * Learns this host's endpoint on its NAT router, as STUN does: a peer's reply says from where it saw the probe. Each time a
- * random peer is asked, because peers may see different ports of which only one is used for new destinations. Linux routers do
- * that when two hosts behind them send from the same port. Pure.
+ * Learns this host's endpoint on its NAT router, as STUN does: a peer's reply reports the source endpoint of the
+ * probe. Each probe goes to a random peer, because the router may show different ports to different peers, and use
+ * only one of these ports for new destinations. Linux routers do so when two hosts behind them send from the same
+ * port. Pure.
  */
 import type { UdpEndpoint } from '../../linux/desired-state.ts';
 import { isSameEndpoint } from './addresses.ts';
@@ -14,7 +15,7 @@ export class OwnMapping {
   endpoint: UdpEndpoint | null = null;
   #asked: PeerSearch | null = null;
   #askedAtMs = Number.NEGATIVE_INFINITY;
-  /** What each peer has seen since the last change. */
+  /** The endpoint that each peer has last reported for this host. Cleared when the NAT mapping changes. */
   #seenBy = new WeakMap<PeerSearch, UdpEndpoint>();
 
   /** The peer to probe at its current endpoint now, if any. */

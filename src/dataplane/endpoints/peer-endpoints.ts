@@ -33,8 +33,8 @@ type Snapshot = LeaseSnapshot<NetworkConfig>;
 export interface PeerEndpointsOptions {
   readonly kernel: Pick<Kernel, 'read' | 'readWireguard' | 'apply'>;
   /**
-   * The nftables tables, for handovers. Without them, a peer with heavy traffic may stay on an endpoint that
-   * works but is not the best.
+   * The nftables tables, needed to keep packets in flight from undoing an endpoint change (handover-table.ts).
+   * Without them, a peer with heavy traffic may stay on an endpoint that works but is not the best.
    */
   readonly tables: Pick<NftTables, 'claim'> | undefined;
   readonly log: Log;
@@ -72,7 +72,7 @@ export class PeerEndpoints implements AsyncDisposable {
     this.#worker = new Worker({
       run: () => this.#step(),
       onError: (error) => {
-        // The reconciler reports a kernel that cannot be read.
+        // Ignore a KernelError, because the reconciler already reports a kernel that cannot be read.
         if (!(error instanceof KernelError)) throw error;
       },
     });

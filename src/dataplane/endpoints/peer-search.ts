@@ -1,7 +1,7 @@
 /**
- * The search for the best endpoint of one peer: which endpoints a round of probes goes to, and when the endpoint in the
- * kernel is changed. The kernel's endpoint is the current one, because WireGuard moves to wherever the peer's packets
- * come from. Pure.
+ * The search for the best endpoint of one peer. Decides which endpoints each round of probes goes to, and when to
+ * change the endpoint in the kernel. The current endpoint is always taken from the kernel, because WireGuard roams
+ * to wherever the peer's packets come from. Pure.
  */
 import type { EndpointKind } from '../../api/status.ts';
 import type { Lease } from '../../cluster/state/leases/lease.ts';
@@ -68,8 +68,8 @@ export class PeerSearch {
   #blind = new BlindSearch();
   #works = true;
   /**
-   * The rounds of probes since the endpoint or its health last changed. `#turn`, which rotates the relays, is
-   * never reset.
+   * The number of probe rounds since the endpoint or its health last changed. `#turn` also counts rounds, to
+   * rotate the relays, but is never reset.
    */
   #rounds = 0;
   #turn = 0;
@@ -142,7 +142,10 @@ export class PeerSearch {
     this.#rounds = 0;
   }
 
-  /** When the next round is due. `needsProof` asks for probes to the local address even if it is in use. */
+  /**
+   * When the next round is due. With `needsProof`, the peer's local address is probed even if the tunnel already
+   * uses it, so that the peer can prove that it holds its key there (local-proofs.ts).
+   */
   roundDueMs(needsProof: boolean): number {
     if (!this.#relays.isEnabled) return NEVER;
     const canImprove =
@@ -258,7 +261,8 @@ export class PeerSearch {
     if (!this.#relays.isEnabled) return [announced];
     const { lastWorking } = this.health;
     const hasLostRelay = lastWorking !== null && !this.#isAllowed(lastWorking);
-    // If the peer itself is dead, all hosts search for it. Two of them must not relay to it through each other.
+    // Use only higher-ranking relays, unless the last working relay was lost. If the peer itself is dead, all
+    // hosts search for it, and two of them must not relay to it through each other.
     const safe = this.#relays.usable(this.lease).filter((to) => hasLostRelay || this.#relays.outranksUs(to));
     const relays = candidates.pickRelays(safe, passes);
     const direct = [candidates.likelyLocal, ...candidates.public];

@@ -1,4 +1,7 @@
-/** What the peers' endpoints mean for their paths: a relay lowers the MTU, and a proved local address is a next hop. Pure. */
+/**
+ * Derives from the peers' endpoints their relays, which lower a path's MTU, and their verified local addresses, which
+ * serve as next hops. Pure.
+ */
 import type { Lease } from '../../cluster/state/leases/lease.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
@@ -10,8 +13,8 @@ export function reachOf(peers: readonly PeerEndpoint[], before: Reach, hasDirect
   const relays = new Map<NodeId, Lease>();
   const localAddresses = new Map<Cidr, Ip>();
   for (const { lease, relay, isDead, provedAddress } of peers) {
-    // While a tunnel is dead its endpoint is only a trial, so keep the previous relay: routes and firewall
-    // rules stay unchanged.
+    // Keep the previous relay while a tunnel is dead, so that routes and firewall rules do not change with each
+    // endpoint that is tried.
     const used = isDead ? before.relays.get(lease.nodeId) : relay;
     if (used) relays.set(lease.nodeId, used);
     if (hasDirectPaths && provedAddress !== null && lease.subnet !== null)

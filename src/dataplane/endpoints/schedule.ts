@@ -13,8 +13,8 @@ export const GATHER_MS = 150;
 export const REPLY_MS_MAX = 2 * SECOND;
 
 /**
- * The least time between two readings of the kernel, and the time after which one is due in any case. Both grow with the
- * number of peers, as the cost of a reading does.
+ * The shortest (`min`) and longest (`poll`) pause between two reads of the WireGuard peers from the kernel. Both grow
+ * with the number of peers, as the cost of a read does.
  */
 export function stepPausesMs(peers: number): { readonly min: number; readonly poll: number } {
   return { min: Math.max(50, peers), poll: Math.max(2 * SECOND, 10 * peers) };
@@ -35,7 +35,10 @@ export function unverifiedPauseMs(probes: number): number {
   return backoffMs(probes, FIRST_PAUSE_MS, PAUSE_MS_MAX.idle);
 }
 
-/** The pause after the `passes`-th unsuccessful pass through a peer's endpoints without probes. */
+/**
+ * The pause after the `passes`-th unsuccessful pass of a blind search, which tries a peer's endpoints in turn without
+ * probes.
+ */
 export function passPauseMs(passes: number, isBusy: boolean): number {
   if (passes < QUICK_PASSES) return trialMs(passes);
   return backoffMs(passes - QUICK_PASSES + 1, trialMs(passes), isBusy ? 30 * SECOND : PAUSE_MS_MAX.idle);
@@ -49,7 +52,7 @@ export function trialMs(passes: number): number {
   return passes < QUICK_PASSES ? 2 * SECOND : 6 * SECOND;
 }
 
-/** Spaces the moves away from a working endpoint, so that one which comes and goes does not keep moving the traffic. */
+/** Backs off between moves away from a working endpoint, so that a flapping endpoint does not keep moving traffic. */
 export class HoldDown {
   #moves = 0;
   #movedAtMs = Number.NEGATIVE_INFINITY;

@@ -1,16 +1,19 @@
-/** Whether the endpoint that a peer has in the kernel works, according to path probes and WireGuard's counter. Pure. */
+/** Decides from path probes and WireGuard's received-bytes counter whether a peer's current endpoint works. Pure. */
 import type { UdpEndpoint } from '../../linux/desired-state.ts';
 import type { Evidence, EvidenceState } from '../paths/evidence.ts';
 import { isSameEndpoint } from './addresses.ts';
 
-/** Where a filter drops ICMP, a tunnel counts as up for this long after a packet. WireGuard acknowledges within 10 s. */
+/**
+ * How long a tunnel counts as up after a received packet, if a firewall may be dropping the ICMP probes. WireGuard
+ * acknowledges traffic with a packet of its own within 10 s.
+ */
 const RECEIVED_MS = 15_000;
 
 /** What the path probes through the tunnel say of a peer. */
 export interface TunnelProbes {
   readonly state: EvidenceState;
   readonly rttMs: number | null;
-  /** True if only the peer's agent replies, so that the probes also fail while it is stopped. */
+  /** True if pings are dropped, so only the peer's agent replies to probes, and they fail while it is stopped. */
   readonly dropsPings?: boolean;
   /** Whether the peer carried packets recently. */
   readonly isBusy: boolean;

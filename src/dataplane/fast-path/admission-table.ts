@@ -19,15 +19,16 @@ const HAS_HELPER = '0x2000';
  * is tested against them.
  */
 const CONDITIONS: readonly string[] = [
-  // A helper reads every packet, and so do tsflannel's DNS rules. Invalid and untracked packets have no status.
+  // Exclude connections with a conntrack helper, and DNS: helpers and tsflannel's DNS rules must see every packet.
+  // Invalid and untracked packets have no status, so they fail this test too.
   `ct status & (seen-reply | ${HAS_HELPER}) == seen-reply`,
   'th dport != 53',
   // Only forwarded packets.
   'iif != 0',
-  // Other programs route, shape or count by marks.
+  // Exclude marked packets and connections, because other programs route, shape or count by marks.
   hasMark(UNMARKED_BUT_ACCEPTED),
   `ct mark ${hex(0)}`,
-  // The agent finds entries only in the default zone.
+  // Only the default conntrack zone, because the agent finds no entries in other zones.
   'ct zone 0',
 ];
 

@@ -100,7 +100,10 @@ export class Attachments implements AsyncDisposable {
     if (hasLinkChanged || this.#changed.size > 0) this.#syncer.wake(SETTLE_MS);
   }
 
-  /** Notices a foreign tcx program from which cached packets are hidden: one behind tsflannel's, or one on a bridge. */
+  /**
+   * Triggers a sync if a foreign tcx program would miss fast-path packets, because it runs after tsflannel's program
+   * or on a bridge, and also when a bridge's last tcx program is gone.
+   */
   #checkTcx(): void {
     for (const [index, { target, links }] of this.#attached)
       if (
@@ -171,7 +174,7 @@ export class Attachments implements AsyncDisposable {
         refused.push({ name: target.name, reason: error.message });
         if (target.role === 'uplink') uplinkError ??= error;
       }
-      // Attaching waits for every processor, which takes milliseconds.
+      // Yield to the event loop, because each attachment waits for every CPU, which takes milliseconds.
       await nextTurn();
     }
     this.#uplinkError = uplinkError;

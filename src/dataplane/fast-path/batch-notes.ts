@@ -1,11 +1,11 @@
 /**
- * Saves and fetches notes about inbound packets. A note is what the ingress program knows of a packet that it
- * leaves to the ordinary path, and the egress program learns from it. Pure.
+ * Saves and fetches notes about inbound packets. A note records what the ingress program knows of a packet that it
+ * leaves to the ordinary path. The egress program learns the connection from the note. Pure.
  *
- * A busy network card delivers packets in batches, and all of a batch pass the ingress program before the
- * first is routed. So the note in the workspace is saved in a small table, by a hash of its headers, and the
- * egress program fetches it from there. Of the packets that share a place in the table, the last one is
- * learned. In this file, r8 points to that place.
+ * A busy network card delivers packets in batches, and all of a batch pass the ingress program before the first is
+ * routed. So each note is copied from the per-CPU workspace into a small table, indexed by a hash of the packet's
+ * headers, and the egress program fetches it from there. If several packets hash to the same place in the table, only
+ * the last one's note is kept. In this file, r8 points to that place.
  */
 import { IP_PROTOCOL } from '../../linux/netlink/conntrack/conntrack.ts';
 import {
@@ -26,8 +26,8 @@ import { INGRESS, NOTE, NOTE_INDEX_BITS, NOTE_MS, NS_PER_MS, WORKSPACE } from '.
 /** An odd number near 2^32 divided by the square of the golden ratio, for multiplicative hashing. */
 const HASH_FACTOR = 0x61c8_8647;
 /**
- * The header words that tell senders apart, because many UDP protocols use the same ports on all hosts:
- * IPv4's packet id, and IPv6's source address. NAT leaves them alone.
+ * The header words that are hashed to tell UDP senders apart: IPv4's packet id, and IPv6's source address. Ports are
+ * not enough, because many UDP protocols use the same ones on all hosts. NAT does not change these words.
  */
 const SENDER_WORDS = {
   4: [FRAME[4].id],

@@ -36,7 +36,7 @@ import {
   WORKSPACE,
 } from './layout.ts';
 
-/** What one program is made for. */
+/** The parameters of one BPF program: its maps, and the direction and address family that it handles. */
 export interface Variant {
   readonly maps: Maps;
   readonly direction: Direction;
@@ -65,7 +65,7 @@ export const FRAME = {
   4: { id: 18, fragment: 20, ttl: 22, protocol: 23, checksum: 24, source: 26, destination: 30, ports: 34 },
   6: { protocol: 20, ttl: 21, source: 22, destination: 38, ports: 54 },
 } as const;
-/** The ports, then TCP's sequence number, or UDP's length and checksum. */
+/** How much of the transport header is read: the ports, then TCP's sequence number or UDP's length and checksum. */
 const TRANSPORT_BYTES = 8;
 /** TC_ACT_UNSPEC: no verdict, so that further filters run. */
 const NO_VERDICT = -1;
@@ -169,7 +169,10 @@ export function buildReverseKey({ direction, family }: Variant): Code {
   ];
 }
 
-/** Jumps if the number at an address compares like this with a constant, a register or the number at another address. */
+/**
+ * Jumps to `target` if `comparison` holds between the number at the address `left` and `right`, which is a constant, a
+ * register or the number at another address.
+ */
 export function when(
   left: Address,
   size: Size,
@@ -206,7 +209,10 @@ const PIECES = [
   ['u8', 1],
 ] as const;
 
-/** Covers two ranges of equal length with the fewest aligned accesses. Some architectures allow no others. */
+/**
+ * Emits `access` for each piece of two memory ranges of equal length, using the fewest aligned pieces. Some
+ * architectures do not allow unaligned accesses.
+ */
 function inPieces(
   one: Address,
   other: Address,

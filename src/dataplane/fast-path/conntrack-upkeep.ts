@@ -24,7 +24,8 @@ export class ConntrackUpkeep implements AsyncDisposable {
   async endRound(): Promise<void> {
     if (this.#hadVerdicts) await this.#repair([this.#round - 1]);
     this.#cache.startRound(++this.#round);
-    // A verdict needs a packet on the ordinary path, so an unchanged count means that there was none.
+    // Only packets on the ordinary (uncached) path get a verdict, so if their count is unchanged, the round had no
+    // verdicts.
     const { ordinaryPackets } = this.#cache.packets();
     this.#hadVerdicts = ordinaryPackets !== this.#ordinaryPackets;
     this.#ordinaryPackets = ordinaryPackets;

@@ -74,7 +74,8 @@ export class FastPath {
     if (this.#hasRemovedLeftovers) return;
     await this.#host.windowChecks.resume();
     for (const claim of Object.values(this.#host.tables)) await setOrThrow(claim, []);
-    // A killed agent's filters forward nothing, so a failure to remove them is not worth a retry.
+    // Set the flag first, so that a failure to remove the filters is not retried: a killed agent's filters forward
+    // nothing.
     this.#hasRemovedLeftovers = true;
     await this.#system.removeAllFilters();
   }

@@ -29,7 +29,7 @@ import { learnProgram } from './learn-program.ts';
 const BATCH = 256;
 /** A sysctl that shows whether the kernel has IPsec. */
 const IPSEC_SYSCTL = '/proc/sys/net/core/xfrm_acq_expires';
-/** Fills the place of a missing range, where zeros would match every address. */
+/** The placeholder for an unused range slot. A slot left at zero would match every address. */
 const UNROUTABLE: Readonly<Record<Family, Cidr>> = { 4: toCidr('0.0.0.0/32'), 6: toCidr('::/64') };
 
 const byNumber = (name: string, type: MapDefinition['type'], entries: number, valueBytes: number) =>
@@ -42,7 +42,7 @@ const FLOWS: MapDefinition = {
   entries: FLOWS_MAX,
 };
 
-/** The programs for the two sides of an interface. */
+/** The programs for the ingress and egress hooks of an interface. */
 export type EntryPrograms = Readonly<Record<Side, BpfProgram>>;
 
 export interface TcpFlow {
@@ -96,7 +96,7 @@ export class FlowCache implements Disposable {
     }
   }
 
-  /** The number of packets between containers of this and other hosts that have taken each path. */
+  /** How many packets between local and remote containers have taken the fast path, and the ordinary path. */
   packets(): { readonly fastPackets: number; readonly ordinaryPackets: number } {
     const workspaces = Buffer.alloc(this.#workspace.valueBytes);
     this.#workspace.lookup(u32(0), workspaces);
@@ -135,7 +135,7 @@ export class FlowCache implements Disposable {
     this.#settings.update(u32(0), this.#settingsValue);
   }
 
-  /** Sets the ranges within which the programs look at packets. They ignore a family that has none. */
+  /** Sets the address ranges whose packets the programs handle. An address family without ranges is ignored. */
   setRanges(family: Family, ranges: readonly Cidr[]): void {
     for (let index = 0; index < RANGES; index++) {
       const range = ranges[index] ?? UNROUTABLE[family];

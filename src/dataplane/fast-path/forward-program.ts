@@ -118,7 +118,10 @@ export function forwardProgram(variant: Variant): Code {
   ];
 }
 
-/** Passes fragments and packets with options. IPv6 has both in extension headers, which `checkTransport` passes. */
+/**
+ * Leaves IPv4 fragments and packets with options to the ordinary path. IPv6 has both in extension headers, for which
+ * `checkTransport` does the same.
+ */
 function requirePlainIp({ family }: Variant): Code {
   if (family === 6) return [];
   return [
@@ -174,7 +177,9 @@ function describeIngress({ maps, family }: Variant): Code {
   ];
 }
 
-/** Fills in the size. A segment's size includes the TCP header, whose length is in r9. */
+/**
+ * Stores the frame's length in the workspace, or for a GSO packet its segment size plus the TCP header's length (r9).
+ */
 function measure(): Code {
   return [
     [load('r1', 'u32', packet('length')), load('r2', 'u32', packet('gsoSize'))],
@@ -225,8 +230,8 @@ function writeHeaders(offset: number, end: number, flags: number): Code {
 }
 
 /**
- * Writes the new IPv4 headers to the packet, with NAT if needed. A network card's sum over the packet stays
- * right, because the header's checksum makes up for each change.
+ * Writes the new IPv4 headers to the packet, with NAT if needed. A checksum that the network card has computed over
+ * the whole packet stays valid, because the header's checksum compensates for each change.
  */
 function rewriteIpv4(variant: Variant): Code {
   const { protocol, checksum, ports } = FRAME[4];

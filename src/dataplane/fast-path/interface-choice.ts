@@ -28,7 +28,7 @@ export interface ChosenInterface {
   readonly index: number;
   readonly name: string;
   readonly role: 'uplink' | 'container';
-  /** The interface on which routing sees its packets arrive. */
+  /** The index of the interface on which routing sees the packets arrive: the uplink itself, or a veth's bridge. */
   readonly routedAs: number;
   readonly hasClsact: boolean;
 }
@@ -68,7 +68,7 @@ export function chooseInterfaces(
   for (const link of links) if (uplinks.includes(link.name)) choose(link, 'uplink', link.index);
   for (const bridge of links) {
     if (!bridges.includes(bridge.name) || uplinks.includes(bridge.name)) continue;
-    // Cached packets bypass the bridge, so its own filters would miss them.
+    // Skip a bridge with tc filters: packets on the fast path bypass the bridge, so the filters would miss them.
     const hasFilters = withClsact.has(bridge.index) || hasPrograms(bridge.index);
     if (!isUsable(bridge, hasFilters ? 'has tc filters' : null)) continue;
     for (const port of links)

@@ -18,8 +18,8 @@ export const VERDICT_MS = 500;
 export const NOTE_MS = 20;
 export const NS_PER_MS = 1_000_000;
 /**
- * The bits of an index into the table of notes, which gives each processor 256 places. The kernel takes up to
- * 64 packets from a NIC at once.
+ * The number of bits in an index into the table of notes, which has 256 slots for each processor. The kernel takes up
+ * to 64 packets from a NIC at once.
  */
 export const NOTE_INDEX_BITS = 8;
 /** The interval at which the conntrack entries of idle connections are repaired (conntrack-upkeep.ts). */
@@ -33,12 +33,12 @@ export const PACKETS_BEFORE_RECORD = 5;
 export const FLOWS_MAX = 65_536;
 /** The most interfaces that get programs. */
 export const INTERFACES_MAX = 4_096;
-/** The entries of `newConnections`, a power of two. */
+/** The number of entries in `newConnections`, a power of two. */
 export const NEW_CONNECTION_COUNTERS = 16_384;
 
 /**
- * A flow: one direction of a connection, as its packets arrive, before NAT. `local` is the container of this
- * host. Ports are in network byte order, and `direction` is an index into DIRECTIONS.
+ * The key of a flow, which is one direction of a connection as its packets arrive, before NAT. `local` is the
+ * container of this host. Ports are in network byte order, and `direction` is an index into DIRECTIONS.
  */
 export const KEY = {
   localIp: 0,
@@ -70,27 +70,29 @@ export const FLOW = {
   ingress: 0,
   /** The remote address after NAT; IPv4 only. */
   translatedIp: 28,
-  /** The largest sizes that have left unfragmented, which stand in for the path MTU. */
+  /**
+   * The largest frame and segment sizes (a SIZE) that were sent unfragmented. They are used in place of the path MTU.
+   */
   largest: 32,
-  /** The end of the verdict in nanoseconds of the monotonic clock; 0 while the flow is not admitted. */
+  /** When the verdict expires, in nanoseconds of the monotonic clock; 0 while the flow is not admitted. */
   expiresAt: 40,
   interfaceIndex: 48,
   priority: 52,
   /** Whether the last packet that needed a new verdict has passed all rules. */
   hasPassed: 56,
-  /** Whether conntrack has missed a packet. */
+  /** Whether a packet has taken the fast path, and so bypassed conntrack. */
   hasBypassed: 57,
   macs: 58,
   /** Whether the last packet was a TCP reset. */
   isReset: 70,
-  /** The round of the last verdict or reset. */
+  /** The round of conntrack upkeep (see ROUND_MS) in which the flow was last accepted or reset. */
   round: 72,
   bytes: 80,
 } as const;
 
 /** An address prefix, cut to its first eight bytes. */
 export const RANGE = { base: 0, mask: 8, bytes: 16 } as const;
-/** The container ranges of each family: the shared network and the named ones. */
+/** The number of container address ranges in each family: one for the shared network, one for the named networks. */
 export const RANGES = 2;
 
 /**
@@ -111,7 +113,10 @@ export const SETTINGS = {
 export const WORKSPACE = {
   fastPackets: 0,
   ordinaryPackets: 8,
-  /** Identifies the program that has left the last packet to the ordinary path; 0 if it was not between containers. */
+  /**
+   * The id of the program that passed the last packet on to the ordinary path; 0 if that packet was not between
+   * containers.
+   */
   passedBy: 16,
   /**
    * Whether an outbound packet has left a note to learn from: the key, the ingress fields, the size and the received

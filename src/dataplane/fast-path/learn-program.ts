@@ -1,11 +1,11 @@
 /**
- * The egress program, on an uplink or a container's veth. Pure.
+ * The fast path's eBPF egress program, which learns flows on an uplink or a container's veth. Pure.
  *
- * A packet that gets here has passed every firewall rule of this host. If it is the packet of
- * forward-program.ts's note, unchanged but for routing and NAT of the remote IPv4 address, and without a
- * foreign mark, the program records where it went. It gives the flow a verdict (a short-lived permission to
- * bypass the firewall) if the packet has the mark of admission-table.ts, and the other direction has passed
- * too, with the opposite NAT.
+ * A packet that gets here has passed every firewall rule of this host. The ingress program (forward-program.ts) has
+ * saved a note of how a packet arrived. If this is the noted packet, unchanged but for routing and NAT of the
+ * remote IPv4 address, and without a foreign mark, the egress program records where it went. It gives the flow a
+ * verdict (a short-lived permission to bypass the firewall) if the packet has the mark that admission-table.ts
+ * sets, and the other direction has passed too, with the opposite NAT.
  *
  * The note may be lost if a packet waits in a queue or changes processors. Then a later packet is learned instead.
  */
@@ -69,7 +69,7 @@ export function learnProgram(variant: Variant, hasIpsec: boolean): Code {
     openWorkspace(maps),
     direction === 'outbound' ? recogniseOutbound(variant) : recogniseInbound(variant),
     direction === 'inbound' && hasIpsec ? rejectDecrypted() : [],
-    // Other programs route, shape or count by marks.
+    // A packet with a foreign mark is not cached, because other software routes, shapes or counts by marks.
     when(packet('mark'), 'u32', '&', ~MARKS.sameNetwork.mask, 'not cacheable'),
     findOrCreateRecord(variant),
     recordRound(maps),
@@ -95,7 +95,10 @@ function takeAdmittedMark(): Code {
   ];
 }
 
-/** Jumps if the noted packet leaves a second time. A rule has mirrored it (`dup`, `TEE`), and either may be the copy. */
+/**
+ * Jumps to `not cacheable` if the noted packet leaves a second time. A rule has then mirrored it (`dup`, `TEE`),
+ * and either packet may be the copy.
+ */
 function rejectDuplicate(variant: Variant): Code {
   return [
     [when(workspace('hasLeft'), 'u8', '==', 0, 'first to leave'), store(workspace('hasLeft'), 'u8', 0)],
@@ -146,7 +149,7 @@ function recogniseInbound(variant: Variant): Code {
   ];
 }
 
-/** Passes a packet that has not arrived by an uplink with programs. */
+/** Jumps to `pass` unless the packet has arrived on an uplink that has the fast path's programs. */
 function requireUplink({ maps }: Variant): Code {
   return [
     copy(workspace('index'), packet('ingressIndex'), 4),
@@ -202,7 +205,7 @@ function sentRemoteIp(variant: Variant): Address {
   return workspace('sent', endsOf(variant).remote.ip);
 }
 
-/** If the packet took the ordinary path only because of its size, records that size and passes. */
+/** If the packet took the ordinary path only because of its size, raises the flow's size limit and jumps to `pass`. */
 function widenCurrentVerdict(variant: Variant): Code {
   return [
     jumpIf('r9', '!=', MARKS.admitted.value, 'new verdict'),

@@ -110,8 +110,8 @@ function containerRanges({ network, named }: FirewallFamily): readonly Cidr[] {
 }
 
 /**
- * The container ranges for the programs' first test. One prefix covers all named networks, and whatever lies
- * between them.
+ * The container ranges by which the eBPF programs prefilter packets. One prefix covers all named networks, and
+ * whatever lies between them.
  */
 function coarseRanges({ network, named }: FirewallFamily): readonly Cidr[] {
   const prefix = commonPrefix(named?.local.map(({ range }) => range) ?? []);

@@ -59,7 +59,10 @@ export class WindowChecks {
     this.#file = new StateFile(join(runDir, 'fast-path.json'), FORMAT);
   }
 
-  /** Lets connections within these ranges bypass conntrack. Repeat it to undo another program's change. */
+  /**
+   * Suspends the checks, and records the ranges whose connections may bypass conntrack. Call it again to restore the
+   * sysctls after another program has changed them.
+   */
   suspend(ranges: readonly Cidr[]): Promise<void> {
     return this.#enqueue(async () => {
       const values = await Promise.all(SYSCTLS.map((key) => procSysctls.read(key)));
@@ -78,8 +81,8 @@ export class WindowChecks {
   }
 
   /**
-   * Restores the sysctls after the programs have gone. Open connections between containers stay exempt from
-   * the checks.
+   * Restores the sysctls after the fast path's eBPF programs are detached. Open connections between containers stay
+   * exempt from the checks.
    */
   resume(): Promise<void> {
     return this.#enqueue(async () => {

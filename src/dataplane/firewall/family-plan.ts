@@ -63,7 +63,9 @@ export interface FamilyHost {
   readonly interfaces: HostInterfaces;
   readonly observed: Observed;
   readonly isInUserNamespace: boolean;
-  /** The subnets of `observed.closed` that would need the subnet filter. */
+  /**
+   * The IPv6 subnets of `observed.closed` on Docker's bridges that only the subnet filter protects without an agent.
+   */
   readonly filtered?: readonly FilteredSubnet[];
 }
 
@@ -71,7 +73,7 @@ export interface Reading {
   readonly rules: KernelRules;
   /** Whether `rules` were read in this pass. If a tool has failed, they are those of an earlier pass, or NO_RULES. */
   readonly isCurrent: boolean;
-  /** True if `rules` are NO_RULES, and the kernel's main table has flannel's masquerade. */
+  /** Whether the main table must keep flannel's masquerade chain: it has that chain, and `rules` are still NO_RULES. */
   readonly keepsMasquerade: boolean;
   /** The chains of nftables, read only for a plan that needs them. Null if nft has never listed them. */
   readonly nativeChains?: readonly NftChain[] | null;
@@ -89,7 +91,7 @@ export interface FamilyPlan {
   readonly observed: Observed;
   readonly needs: DockerNeeds;
   readonly podBridges: readonly BridgeRange[];
-  /** Whether the chains of nftables may keep clients out that iptables admits. */
+  /** Whether the plan needs `nativeChains`, because a chain in nftables may drop clients that iptables accepts. */
   readonly needsNativeChains: boolean;
   /**
    * The interfaces by role, for the routing filter; null if another program has turned forwarding on, so that
@@ -98,7 +100,7 @@ export interface FamilyPlan {
   readonly zones: RoutingZones | null;
   /** The main table, then its variants for a kernel that refuses a feature. */
   readonly main: readonly [MainVariant, ...MainVariant[]];
-  /** The tables that keep containers closed if the kernel refuses every variant. */
+  /** The fallback tables with only the ingress filter, for a kernel that rejects every variant of `main`. */
   readonly closed: readonly Table[];
   readonly relay: readonly Table[];
   readonly traffic: readonly Table[];
@@ -120,7 +122,10 @@ export interface ForwardingPlan {
   /** The routing filter of a host that has it in nftables. */
   readonly routingTables: readonly Table[];
   readonly iptables: IptablesWanted;
-  /** The fallback for a kernel without the match for marks, which only named networks need. Null if there are none. */
+  /**
+   * The fallback rules for a kernel without the iptables mark match, which only named networks need. Null if this
+   * host has no named networks.
+   */
   readonly withoutNamedNetworks: IptablesWanted | null;
 }
 
@@ -185,8 +190,8 @@ export function planFamily(
 }
 
 /**
- * The accepts and the routing filter. `checked` is the configuration whose senders the main table checks;
- * null if that table is missing.
+ * Plans the iptables accept rules and the routing filter. `checked` is the configuration against which the main table
+ * checks senders; null if that table is missing.
  */
 export function planForwarding(plan: FamilyPlan, checked: FirewallConfig | null): ForwardingPlan {
   const f = familyOf(plan.family);
@@ -240,7 +245,10 @@ function planAccepts(plan: FamilyPlan, checked: FirewallConfig, filter: RoutingR
   };
 }
 
-/** The part of `wanted` that the administrator's own rules need, in a form that works without modules. */
+/**
+ * Reduces `wanted` for an iptables that lacks modules: keeps the routing filter and the rules needed to get packets
+ * past the administrator's own rules, in stateless form.
+ */
 function withoutModules(wanted: IptablesWanted, tables: VariantTables): IptablesWanted {
   const { rules, pods, routing } = wanted;
   const mayDrop = mayDropForwarded(tables.filter);

@@ -14,7 +14,7 @@ export interface Firewall {
   readonly problems: readonly Problem[];
   /** What the rules of the last `apply` protect. */
   readonly protection: Protection;
-  /** What this host lacked of iptables when its rules were last read; undefined if nothing. */
+  /** Why iptables could not be used when the rules were last read; undefined if it could. */
   readonly iptablesLacks?: IptablesLack | undefined;
   /** The IPv4 table of Docker's nftables backend as last read; null if there was none. */
   readonly dockerBridges?: DockerBridges | null;
@@ -26,15 +26,14 @@ export interface Firewall {
    */
   inherit(families: readonly Family[], networks: readonly NetworkNeeds[]): Promise<Inherited>;
   /**
-   * Compares the rules and sysctls of this host with the configuration, and changes what differs.
-   * A feature that fails becomes one of `problems`, and takes no other with it.
-   * Throws TsflannelError if the record of the host's original settings is damaged.
+   * Compares the rules and sysctls of this host with the configuration, and changes what differs. A feature that
+   * fails is reported in `problems`, and does not affect the other features. Throws TsflannelError if the record of
+   * the host's original settings is damaged.
    */
   apply(config: FirewallConfig): Promise<Outcome>;
   /**
-   * The packet counts of the subnets in `FirewallConfig.counted`; null if nothing is counted. At most one
-   * packet a second is counted, and neither probes nor fast-path packets. The counts may restart from zero at
-   * any time.
+   * The packet counts of the subnets in `FirewallConfig.counted`; null if nothing is counted. At most one packet a
+   * second is counted. Probes and fast-path packets are not counted. The counts may restart from zero at any time.
    */
   carried(): ReadonlyMap<Cidr, bigint> | null;
   /** The bytes that this host has relayed since its relay rules were written; null if it has none. */
@@ -64,9 +63,9 @@ export interface Inherited {
   readonly bridges: readonly string[];
 }
 
-/** What has to stay closed because its rules were refused. */
+/** The address families and named networks that must carry no traffic because their firewall rules were refused. */
 export interface Protection {
-  /** The address families in which nothing checks who sends. They must have no VXLAN device. */
+  /** The address families in which no rule checks the sender of a packet. They must have no VXLAN device. */
   readonly unfiltered: readonly Family[];
   /** The bridges of the named networks that get no routes and no containers, each with the cause. */
   readonly closedNetworks: ReadonlyMap<string, Problem>;

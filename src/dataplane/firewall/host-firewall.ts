@@ -145,9 +145,9 @@ const NO_RESULT: RulesResult = {
 };
 
 export class HostFirewall implements Firewall {
-  /** The owner of our nftables tables, also of those of other features. */
+  /** Maintains tsflannel's nftables tables, including the tables of features other than the firewall. */
   readonly tables: NftTables;
-  /** A second owner, for tables whose changes must not wait for those of the others. */
+  /** A second `NftTables`, for tables whose changes must not wait for changes to `tables`. */
   readonly urgentTables: NftTables;
   readonly #exec: Exec;
   readonly #foreignTables: ForeignTables;
@@ -234,8 +234,8 @@ export class HostFirewall implements Firewall {
   get iptablesLacks(): IptablesLack | undefined {
     const [ipv4, ipv6] = FAMILIES.map((f) => this.#families[f].lastRead.tables.lacks);
     const hasIpv4 = this.#config?.families.some((family) => familyOf(family) === 4);
-    // The result for IPv4 stands for the host. But the CNI configuration has to know of modules that either
-    // family lacks.
+    // Report IPv4's result for the whole host. But missing modules count in either family, because the CNI
+    // configuration depends on them.
     if (ipv6 === 'modules') return ipv6;
     return ipv4 ?? (hasIpv4 ? undefined : ipv6);
   }
@@ -355,7 +355,8 @@ export class HostFirewall implements Firewall {
     });
     this.#otherFailures = failures.problems;
 
-    // Docker inserts rules ahead of tsflannel's whenever it creates a bridge, which is no damage.
+    // After a change of the input, report a repair as an update: Docker inserts rules ahead of tsflannel's whenever
+    // it creates a bridge, which is no damage.
     if (!isSameInput) return updatedIf(outcome !== 'unchanged');
     this.#iptablesRepairs.note(repairedTools);
     return outcome;

@@ -58,7 +58,7 @@ export class PeerMacs {
   readonly #directDead = new Map<Ip, number | null>();
   /** The peers that send from other MACs than ARP gives. */
   readonly #varying = new Map<Ip, VaryingPeer>();
-  /** The varying peers that the store holds; null until it was read. */
+  /** The stored copy of `#varying`; null until the store has been read. */
   #stored: readonly VaryingPeer[] | null = null;
   /** The peers in `#directDead` whose tunnel stopped responding too. */
   readonly #allDead = new Set<Ip>();

@@ -1,6 +1,7 @@
 /**
- * Removes the firewall rules and restores the sysctls, for `down` and `leave`, and for an address family that
- * the network no longer has. What the host needs to be as protected as before stays.
+ * Removes the firewall rules and restores the sysctls, for `down` and `leave`, and for an address family that the
+ * network no longer has. Filters stay where removing them would leave the host or its containers more exposed than
+ * before.
  */
 
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
@@ -74,7 +75,7 @@ export class Removal {
     const before = await records.readFound();
 
     const hasBridgeFilter = await isolation.remove(await interfaces(), keepsTunnelClosed);
-    // Projects stay confined for as long as the named networks stay closed.
+    // Keep the egress rules of Compose projects for as long as the bridge filter of the named networks stays.
     const kept = hasBridgeFilter ? ([EGRESS_TABLE] as const) : [];
     // The main table and the routing filter are removed last, if at all.
     await tables.removeUnwanted(NFT_TABLE, ROUTING_TABLE, RESTRICTION_TABLE, ...kept);
@@ -189,8 +190,8 @@ async function removeRules(
 }
 
 /**
- * What restricts forwarding after the removal. A host with only Docker gets the policy that Docker would have
- * set. Any other keeps the routing filter.
+ * The rules that restrict forwarding after the removal. A host that forwards only for Docker gets the FORWARD policy
+ * that Docker would have set. Any other host keeps the routing filter.
  */
 function filterThatStays(
   f: Family,

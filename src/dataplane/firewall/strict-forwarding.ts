@@ -1,8 +1,9 @@
 /**
  * Reads what firewalld permits with `StrictForwardPorts=yes`. Pure.
  *
- * It then rejects every connection with destination NAT, before any zone or policy is consulted, unless it has a forward port
- * of its own with the original port number. Neither that forward port's protocol nor its addresses count.
+ * With that setting, firewalld rejects every connection with destination NAT before it consults any zone or policy,
+ * unless one of its own forward ports has the connection's original port number. The protocol and addresses of that
+ * forward port are ignored.
  */
 
 import type { Permit } from '../../api/problems/firewalld.ts';
@@ -73,8 +74,8 @@ export function allRejectedPorts(hook: StrictHook | null): readonly PortRange[] 
 }
 
 /**
- * The facts for the advice on making firewalld permit forwarded ports. It needs an unused address, and no
- * host ever gets the first address of the transit range.
+ * The parameters of the advice on making firewalld permit forwarded ports. The advised rule needs an unused address,
+ * so it gets the first address of the transit range, which is never assigned to a host.
  */
 export function portPermit(ranges: readonly PortRange[]): Permit {
   return { unused: cidrBase(TRANSIT_RANGE), ports: [...new Set(ranges.map(rangeText))], isForHost: false };

@@ -1,11 +1,14 @@
 /**
- * Finds the MACs from which this host sends. A bond in mode balance-tlb or balance-alb gives each frame the MAC of the card
- * that it leaves by, also below a VLAN or a bridge. Pure.
+ * Finds the source MACs of this host's frames. A bond in mode balance-tlb or balance-alb gives each frame the MAC of
+ * the NIC that sends it, even if a VLAN or a bridge sits on top of the bond. Pure.
  */
 import type { Link } from '../../lib/net/link.ts';
 import type { Mac } from '../../lib/net/mac.ts';
 
-/** The MACs of the balancing bonds at or below these interfaces, and of their cards. Sorted, because a failover swaps them. */
+/**
+ * The MACs of the balancing bonds at or below these interfaces, and of the bonds' NICs. They are sorted, because a
+ * failover swaps the MACs among the NICs.
+ */
 export function bondMacsBelow(ifaces: readonly string[], links: readonly Link[]): readonly Mac[] {
   const below = new Set(links.filter(({ name }) => ifaces.includes(name)));
   const macs = new Set<Mac | null>();

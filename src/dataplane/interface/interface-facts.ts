@@ -16,7 +16,7 @@ export interface InterfaceFacts {
   readonly routeToJoined: RouteAnswer | null;
   /** The interface of the main table's best default route in each family; the first one if it has several. */
   readonly defaultIfaces: Readonly<Record<Family, string | null>>;
-  /** The address from which the kernel sends by that route in IPv4; null if it is not known. */
+  /** The source address of packets that take the best IPv4 default route; null if it is not known. */
   readonly defaultSource: Ip | null;
   /**
    * The interfaces of all next hops of the routes to other hosts, apart from default routes. Read only if
@@ -53,8 +53,8 @@ export async function readInterfaceFacts(
   criteria: Destinations,
 ): Promise<InterfaceFacts> {
   const { links, addresses } = await kernel.interfaces();
-  // A foreign route may lead into one of our tunnels. If a tunnel counted as an uplink, its MTU would keep
-  // shrinking, because it follows that of the uplinks.
+  // Exclude our tunnels from the uplinks, even if a foreign route leads into one. A tunnel's MTU is derived from the
+  // uplinks' MTU, so it would keep shrinking if the tunnel counted as an uplink.
   const tunnels = links.filter(wasMadeByUs).map(({ name }) => name);
   const mayBeUplink = (iface: string): boolean => !tunnels.includes(iface);
   const routes = (await kernel.defaultRoutes()).filter((route) => ifacesOf([route]).some(mayBeUplink));

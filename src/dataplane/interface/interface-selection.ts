@@ -193,8 +193,8 @@ function lanCarriers(link: Link, ips: readonly (Ip | null)[], network: Interface
 function routedCarriers(holder: Link, last: LastInterface, network: InterfaceFacts): Carriers | UserError {
   const { links } = network;
   const earlier = last.uplinks ?? [];
-  // Check the earlier uplinks for a VRF too: an uplink that is moved into one loses its routes, unless they
-  // have further next hops.
+  // Without routes to other hosts, check whether the earlier uplinks are in a VRF: an uplink that is moved into a VRF
+  // loses its routes, except those with further next hops.
   const routedBy = [network.ifacesToHosts, earlier, network.ifacesToAnywhere].find(
     (names) => names.length > 0,
   );
@@ -300,7 +300,7 @@ function byLast(last: LastInterface, network: InterfaceFacts): Match | null {
 
 function byLastAddress(last: LastInterface, network: InterfaceFacts): Match | null {
   const ifaces = byPreference(network.links).map(({ name }) => name);
-  // While an address moves to another interface, both may have it.
+  // Try the last used interface first: while an address moves to another interface, both may have it.
   const sorted = ifaces.sort((a, b) => Number(b === last.iface) - Number(a === last.iface));
   for (const family of FAMILIES) {
     const iface = sorted.find((name) => knownAddress(last, network, name, family) !== null);
@@ -309,7 +309,7 @@ function byLastAddress(last: LastInterface, network: InterfaceFacts): Match | nu
   return null;
 }
 
-/** Sorts interfaces for an address that several of them have. One in a VRF comes last, because it is of no use. */
+/** Sorts interfaces by preference, in case several have the same address. Those in a VRF are unusable and come last. */
 function byPreference(links: readonly Link[]): readonly Link[] {
   const isInVrf = (link: Link): number => Number(vrfOf(link, links) !== null);
   return links.toSorted((a, b) => isInVrf(a) - isInVrf(b));
@@ -391,7 +391,7 @@ function byHeldSource(source: Ip, iface: string, network: InterfaceFacts): Match
   return holder === undefined || hasSource(iface) ? null : { iface: holder.name, ip: source };
 }
 
-/** The error for a missing route. It may be in the table of a VRF. */
+/** The error for a missing route, which may exist only in the routing table of a VRF. */
 function noRoute(text: string, network: InterfaceFacts): UserError {
   const { links } = network;
   const inVrf = inVrfText(

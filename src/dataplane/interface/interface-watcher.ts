@@ -93,7 +93,7 @@ export class InterfaceWatcher {
     return this.#result.ok ? this.#result.selection : null;
   }
 
-  /** The name of the interface to look for at the next start. A substitute does not count. */
+  /** The name of the interface to look for at the next start. Never a temporary substitute for a missing interface. */
   get preferred(): string | null {
     return this.#last.iface;
   }
@@ -245,8 +245,8 @@ export class InterfaceWatcher {
   }
 
   /**
-   * Appends the chosen addresses to the remembered ones, of which the older stay preferred. An address often disappears
-   * only briefly, and a secondary address that was chosen meanwhile should not replace it permanently.
+   * Appends the chosen addresses to the remembered ones, in which older addresses take precedence. An address often
+   * disappears only briefly, and a secondary address that was chosen meanwhile should not replace it permanently.
    */
   #remember({ iface, address, address6 }: HostInterface): void {
     const { addresses, peers = [], uplinks = [] } = this.#last;

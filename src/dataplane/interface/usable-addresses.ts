@@ -28,7 +28,7 @@ export function usable(
         !address.deprecated &&
         !address.tentative &&
         address.scope !== 'host' &&
-        // Without a tunnel, the base address of this host's subnet is on `lo`.
+        // Skip the base address of this host's subnet, which tsflannel puts on `lo` when there is no tunnel.
         !(iface === 'lo' && isMarked(address)),
     )
     .sort((a, b) => rank(a) - rank(b));

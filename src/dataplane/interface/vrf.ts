@@ -1,4 +1,7 @@
-/** Tells which interfaces are in a VRF. The agent's sockets and routes are in the default VRF, and cannot use them. Pure. */
+/**
+ * Tells which interfaces are in a VRF. The agent cannot use such interfaces, because its sockets and routes are in
+ * the default VRF. Pure.
+ */
 import type { Link } from '../../lib/net/link.ts';
 
 export const LEAVE_VRF =

@@ -11,8 +11,8 @@ import type { ActualRoute, Kernel } from '../../linux/kernel.ts';
 import { isOurRoute, MAIN_TABLE } from '../../linux/ownership.ts';
 
 /**
- * The offsets in a subnet of the addresses that are looked up: those of the first two containers. A foreign
- * route for a single container is the administrator's choice.
+ * The offsets in a subnet of the addresses whose routes are looked up: those of the first two containers. Two are
+ * needed, because a foreign route for a single container is the administrator's choice and is not reported.
  */
 const SAMPLE_OFFSETS = [2, 3];
 

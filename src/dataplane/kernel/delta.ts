@@ -186,7 +186,7 @@ type DeviceDifference = DeviceChange | DeviceConflict | null;
 function compareWireguard(device: WireguardDevice, actual: ActualState, nodeId: string): DeviceDifference {
   const holder = actual.links.find(({ name }) => name === device.name);
   if (holder === undefined) return { action: 'create', device, setMac: false, replaces: null };
-  // A flanneld that was killed leaves its device, which has the key that this host has taken over.
+  // Adopt a device that has this host's key: a killed flanneld leaves its device, and this host took over its key.
   const hasOwnKey = device.keyPair !== null && actual.wireguard?.publicKey === device.keyPair.publicKey;
   if (!hasOwnKey && !isAdoptableWireguard(holder, actual.wireguard)) return { device, holder };
   if (holder.up && holder.alias === aliasOf(nodeId) && holder.mtu === device.mtu) return null;

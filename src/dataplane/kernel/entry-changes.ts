@@ -1,6 +1,9 @@
 /** Compares the desired and the actual entries of one kind, such as the 20,000 routes to 5,000 peers. Pure. */
 
-/** The changes to one kind of entry: `set` lists those that are missing or differ, `extra` ours that are not desired. */
+/**
+ * The changes to one kind of entry. `set` lists the desired entries that are missing or differ, and `extra` lists
+ * tsflannel's entries that exist but are not desired.
+ */
 export interface Changes<Desired, Actual = Desired> {
   readonly set: readonly Desired[];
   readonly extra: readonly Actual[];

@@ -18,7 +18,7 @@ export function scopeOf({ devices, wireguard, addresses, routes, networks }: Des
   return {
     networks: networks ?? outermost(routes.filter(({ table }) => table === MAIN_TABLE).map(({ dst }) => dst)),
     vxlanDevices,
-    // The source of direct routes may be on `lo`.
+    // `lo` is included because it may hold the source address of direct routes.
     interfaces: new Set([...vxlanDevices, wireguard?.name ?? null, 'lo', ...others]),
   };
 }

@@ -26,13 +26,16 @@ export interface FlannelNetwork {
   readonly devices: ReadonlySet<string>;
   /** The subnets that flannel hands out, in each family of the network. */
   readonly ranges: readonly SubnetRange[];
-  /** True if the unleased subnets may have other machines, to which the administrator has added routes. */
+  /**
+   * True if machines outside the cluster may use the unleased subnets. Routes to those subnets may then be the
+   * administrator's.
+   */
   readonly isShared?: boolean;
 }
 
 export const NO_FLANNEL: FlannelNetwork = { devices: new Set(), ranges: [] };
 
-/** Whether a device is the one that flannel would make instead of tsflannel's. */
+/** Whether a link is flannel's version of tsflannel's VXLAN `device`: same name, VNI and port, but no alias. */
 export function isFlannelDevice(
   { name, kind, alias, vxlan }: Link,
   device: Pick<VxlanDevice, 'name' | 'vni' | 'port'>,

@@ -1,7 +1,8 @@
 /**
- * Finds foreign routes that lead the host's own traffic into our tunnels or a bridge of containers, where it is lost.
- * Network managers and routing daemons add them to any interface that they find. A route counts only if the kernel uses
- * it, so a default route behind the real one does not. It needs lookups, and never lists the routes.
+ * Finds foreign routes that lead the host's own traffic into tsflannel's tunnels or a container bridge, where it is
+ * lost. Network managers and routing daemons add such routes to any interface that they find. A route counts only if
+ * the kernel uses it, so a default route of lower priority than the real one does not. The check uses route lookups
+ * instead of listing all routes.
  */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
@@ -21,7 +22,7 @@ export const EXTERNAL_ADDRESS: Readonly<Record<Family, Ip>> = {
   4: toIp('198.51.100.1'),
   6: toIp('2001:db8::1'),
 };
-/** The longest prefix that stands for a default route: VPNs use two halves, and 2000::/3. */
+/** The longest prefix length that counts as a default route: VPNs use two /1 routes, or 2000::/3. */
 const EXTERNAL_PREFIX_MAX = 3;
 
 export interface PeerAddress {
@@ -29,7 +30,7 @@ export interface PeerAddress {
   readonly ip: Ip;
 }
 
-/** An address that the host needs. */
+/** An address that the host must be able to reach. */
 interface Destination {
   readonly kind: 'peer' | 'router' | 'external';
   readonly name: string;

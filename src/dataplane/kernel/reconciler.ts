@@ -451,7 +451,10 @@ interface Pass {
   /** Destinations whose route cannot be added, because a foreign one has the same prefix and metric. */
   readonly keptOut: readonly Cidr[];
   readonly refused: readonly OpFailure[];
-  /** Entries that the kernel has refused ever since this desired state was set. Adding one is no repair. */
+  /**
+   * Entries that the kernel has refused ever since this desired state was set. Adding such an entry later does not
+   * count as a repair.
+   */
   readonly neverInPlace: ReadonlySet<string>;
   readonly problems: readonly Problem[];
 }

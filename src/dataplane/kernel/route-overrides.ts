@@ -77,8 +77,9 @@ export class RouteOverrides {
   }
 
   /**
-   * The address to look up for a destination. A pool of service addresses starts with the first address of
-   * its bridge's range, which no service gets, and for which Linux before 5.14 has a broadcast route.
+   * The address to look up for a destination: its base address or, in a pool of service addresses, the first service
+   * address. A pool's base address is also that of its bridge's range, for which Linux before 5.14 has a broadcast
+   * route.
    */
   addressIn(dst: Cidr): Ip {
     const isPool = this.#virtual.has(dst) && cidrSize(dst) > FIRST_SERVICE;

@@ -79,7 +79,8 @@ function withSource(route: Route, choices: readonly Choice[]): readonly Route[] 
   const choice = choices.find(({ source }) => via !== null && ipFamily(source) === ipFamily(via));
   if (via === null || choice === undefined) return [route];
   const { source, candidates } = choice;
-  // Among several IPv6 addresses, the kernel's choice also depends on their age, on sysctls and on its table of labels.
+  // Always set the source in IPv6, where the kernel's choice among several addresses also depends on their age, on
+  // sysctls and on its table of address labels.
   if (ipFamily(via) === 6) return [{ ...route, src: source }];
   const inGatewaySubnet = candidates.find(({ ip, prefixLength }) =>
     cidrContains(cidrOf(ip, prefixLength), via),

@@ -1,4 +1,4 @@
-/** Warns where the priorities that our routing rules need can defeat a foreign rule. Pure. */
+/** Warns if our routing rules, at the priorities that they need, can make a foreign rule ineffective. Pure. */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { type Cidr, cidrCovers, cidrsOverlap } from '../../lib/net/cidr.ts';
@@ -10,8 +10,8 @@ import { isContainerBridge } from './misrouted.ts';
 import { blocksContainers } from './rule-placement.ts';
 
 /**
- * The largest gap between a rule that the kernel has numbered and the next foreign rule. Our own rules cause
- * the gap.
+ * The largest priority gap to the next foreign rule at which a rule still counts as numbered by the kernel. There can
+ * be a gap because our own rules may lie in between.
  */
 const AUTOMATIC_GAP_MAX = 32;
 /** The protocol of rules from `ip rule add`. Network managers set a protocol, and also a priority. */
@@ -48,8 +48,8 @@ function bypassedBlock(ours: readonly Rule[], foreign: readonly ActualRule[]): r
 }
 
 /**
- * Finds a dropping rule that our rule precedes although it may be meant for traffic to containers. A VPN's kill switch for
- * containers looks the same, so staying behind such a rule would cut them off from the cluster.
+ * Finds a drop rule that our rule precedes although it may be meant for traffic to containers. Our rule goes first
+ * because a VPN's kill switch looks the same, and would cut the containers off from the cluster.
  */
 function overtakenDrop(ours: readonly Rule[], foreign: readonly ActualRule[]): readonly Problem[] {
   for (const rule of ours) {
@@ -67,7 +67,7 @@ function overtakenDrop(ours: readonly Rule[], foreign: readonly ActualRule[]): r
   return [];
 }
 
-/** Whether a foreign rule does for a network what our rule does. */
+/** Whether a foreign rule sends all traffic for `network` to the main table, as our rule does. */
 function exempts({ plain, table, mask, iif, to }: ActualRule, network: Cidr): boolean {
   const takesAllSenders = plain && mask === 0 && iif === undefined;
   return takesAllSenders && table === MAIN_TABLE && to !== null && cidrCovers(to, network);
@@ -97,8 +97,9 @@ function mayBeMeantFor(network: Cidr, rule: ActualRule, foreign: readonly Actual
 }
 
 /**
- * Finds a numbered exception between our first rule and wg-quick's rule. If wg-quick restarts before the agent has moved
- * our rule back, the kernel puts wg-quick's rules before our rule, and so before the exception.
+ * Finds an exception to the VPN (see `isException`) with an explicit priority between our first rule and wg-quick's
+ * rule. If wg-quick restarts before the agent has moved our rule back, the kernel puts wg-quick's rules before our
+ * rule, and so before the exception.
  */
 function endangeredException(ours: readonly Rule[], foreign: readonly ActualRule[]): readonly Problem[] {
   const vpn = foreign.find((rule) => isOfWgQuick(rule, foreign));

@@ -1,7 +1,7 @@
 /**
- * Finds the foreign routing rules that come before ours and take their packets. Such a rule may be harmless, because its
- * table has no route for them. So a packet that both rules match is made up, and the kernel says which table routes it.
- * A host without foreign rules before ours needs no lookup.
+ * Finds the foreign routing rules that come before ours and take our rules' packets. An earlier rule is harmless if its
+ * table has no route for those packets. So the check makes up a packet that both rules match, and asks the kernel which
+ * table routes it. A host without foreign rules before ours needs no lookup.
  */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { DivertedTraffic, RuleRemedy } from '../../api/problems/routes.ts';
@@ -50,7 +50,10 @@ export async function ruleOverrides(
   return [...winners.values(), ...ruleOrderProblems(routing.desired.rules, routing.actual.rules)];
 }
 
-/** Chooses a change that frees our packets and keeps the order of the foreign rules, on which remote access may depend. */
+/**
+ * Chooses a fix that stops the foreign rule from taking our packets, but keeps the order of the foreign rules, on which
+ * remote access may depend.
+ */
 function remedyFor(ours: Rule, foreign: ActualRule): RuleRemedy {
   if (ours.to !== null) return { kind: 'exempt-network', network: ours.to };
   // A rule has only one selector for marks, and "not" would invert that selector too.
@@ -60,12 +63,12 @@ function remedyFor(ours: Rule, foreign: ActualRule): RuleRemedy {
 }
 
 function contests(routing: Routing): readonly Contest[] {
-  // Skip rules with `iif`, which are for the transit tunnel. They precede the rules for its replies, so a
-  // foreign rule that overrides them is found by the replies.
+  // Skip rules with `iif`, which are for the transit tunnel. They precede the rules for the tunnel's replies, so a
+  // foreign rule that overrides them is found when the reply rules are checked.
   const ourRules = routing.desired.rules.filter(
     ({ table, iif }) => table !== LOCAL_TABLE && iif === undefined,
   );
-  // Containers matter most, and their rules come last.
+  // Check in reverse order: the rules for containers come last but matter most, and the lookups are limited.
   return ourRules.toReversed().flatMap((ours) => {
     const earlier = routing.actual.rules.filter((foreign) => mayPrecede(foreign, ours));
     return earlier.flatMap((foreign) => {
@@ -78,8 +81,8 @@ function contests(routing: Routing): readonly Contest[] {
 }
 
 /**
- * Whether the kernel's choice of table proves nothing against a rule that takes only some routes, as wg-quick's
- * `suppress_prefixlength` does, because another rule sends the packet to the same table.
+ * Whether a lookup cannot show that `foreign` took the packet. That is so if `foreign` uses only some of its table's
+ * routes, like wg-quick's `suppress_prefixlength` rule, and another rule sends the packet to the same table.
  */
 function isInconclusive(foreign: ActualRule, packet: RoutedPacket, rules: readonly ActualRule[]): boolean {
   if (foreign.action !== 'other') return false;
@@ -112,7 +115,7 @@ function commonPacket(ours: Rule, foreign: ActualRule, routing: Routing): Routed
   return arrivingPackets(ours, routing).find((packet) => matches(foreign, packet));
 }
 
-/** A packet from a container of each peer to one of this host. */
+/** For each peer, a packet from one of its containers to a container of this host. */
 function arrivingPackets(ours: Rule, routing: Routing): readonly RoutedPacket[] {
   const [local] = ours.table === MAIN_TABLE ? containersOf(ours, routing) : [];
   if (local === undefined) return [];

@@ -15,9 +15,9 @@ import type { ActualRule, ActualState } from '../../linux/kernel.ts';
 import { isCatchAll, isOurRule, LOCAL_TABLE, MAIN_RULE_PRIORITY } from '../../linux/ownership.ts';
 
 /**
- * The lowest priority of a foreign rule that our rules are placed before. Our rules stay behind lower
- * priorities, such as Cilium's 9 and 10, unless they need those numbers themselves. That lets users put a
- * rule first, and ends a race with a program that wants to be first.
+ * The lowest priority number of a foreign rule that our rules may overtake. Our rules stay behind rules with lower
+ * numbers, such as Cilium's 9 and 10, unless they need those numbers themselves. The limit lets users put a rule
+ * first, and ends a race with a program that keeps moving its rule to the front.
  */
 export const OVERTAKEN_PRIORITY_MIN = 13;
 
@@ -81,13 +81,19 @@ function aheadOfRivals(rules: readonly Rule[], host: HostRules): readonly Rule[]
   return placed;
 }
 
-/** Whether a foreign rule drops packets to addresses within the network of our rule. A VPN's kill switch is wider. */
+/**
+ * Whether a foreign rule drops packets to a range within the destination network of our rule. A VPN's kill switch
+ * does not count, because it covers a wider range.
+ */
 export function blocksContainers(other: ActualRule, ours: Rule): boolean {
   if (other.action !== 'drop' || other.isInverted) return false;
   return ours.to !== null && other.to !== null && cidrCovers(ours.to, other.to);
 }
 
-/** Whether our rule may go before a foreign rule. Users block container traffic with early rules that drop packets. */
+/**
+ * Whether our rule may go before a foreign rule. A drop rule at or before our nominal priority is never overtaken,
+ * because users block container traffic with such rules.
+ */
 function mayOvertake({ priority, action }: ActualRule, nominal: number): boolean {
   return action === 'drop' ? priority > nominal : priority >= OVERTAKEN_PRIORITY_MIN;
 }

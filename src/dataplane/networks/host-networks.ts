@@ -75,7 +75,10 @@ export class HostNetworks {
     return this.#placements.filter(isPlaced);
   }
 
-  /** The ids of the networks that may have routes to peers. Without the firewall's checks, a route would carry forged packets. */
+  /**
+   * The ids of the networks that may have routes to peers: only those that the firewall protects, because otherwise a
+   * route would carry forged packets.
+   */
   get routed(): ReadonlySet<string> {
     return new Set([...this.#isolated, ...this.#inherited]);
   }
@@ -157,7 +160,7 @@ export class HostNetworks {
     this.#ranges = ranges;
     const all = commonPrefix(ranges);
     if (all === undefined) return [];
-    // Routes are read first: a bridge that has a route here is then among the links.
+    // Read routes before links, so that a bridge created in between cannot have a route yet be missing from the links.
     const foreign = await this.#kernel.foreignRoutes(all);
     const { links, addresses } = await this.#kernel.read();
     this.#linksWithoutMac = new Set(links.filter(({ mac }) => mac === null).map(({ name }) => name));

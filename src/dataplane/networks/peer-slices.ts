@@ -12,7 +12,7 @@ export interface Holder {
   readonly slot: number;
 }
 
-/** The peers that have a slot, each once, also while it has a second lease. */
+/** The peers that have a slot. A peer with two leases is listed once. */
 export function holdersOf({ peers, networks }: LeaseSnapshot<unknown>): readonly Holder[] {
   if (networks === undefined) return [];
   const leases = new Map(peers.map((lease) => [lease.nodeId, lease]));

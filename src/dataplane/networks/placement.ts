@@ -14,8 +14,8 @@ import { type Cidr, cidrLength, cidrsOverlap, hostCidr } from '../../lib/net/cid
 import type { ActualRoute, ActualState } from '../../linux/kernel.ts';
 
 /**
- * The shortest prefix of a route that occupies a range. Wider routes are default routes, or the halves that
- * VPNs add.
+ * The minimum prefix length at which a route counts as occupying its range. Wider routes are default routes, or
+ * the /1 routes that VPNs add.
  */
 const OCCUPYING_LENGTH_MIN = 8;
 
@@ -41,7 +41,7 @@ export interface PlacedNetwork {
 
 export interface Placement {
   readonly network: NamedNetwork;
-  /** This host's slice; null if the range has too few. */
+  /** This host's slice; null if the host has no slot or the range has too few slices. */
   readonly slice: Cidr | null;
   /** The addresses and routes of this host that overlap the range, in words. */
   readonly conflicts: readonly string[];
@@ -89,8 +89,8 @@ export function placeNetworks(
 }
 
 /**
- * Whether this host takes part in a network. A conflict that appears once the bridge exists does not end
- * that, because containers may rely on the network.
+ * Whether this host takes part in a network. Conflicts are ignored once the network's bridge exists, because
+ * containers may rely on the network.
  */
 export function isPlaced(placement: Placement): placement is Placement & PlacedNetwork {
   const { slice, conflicts, hasBridge } = placement;

@@ -6,7 +6,7 @@ export interface AgentProbe {
   readonly isReply: boolean;
   readonly sequence: number;
   readonly nonce: Buffer;
-  /** The length of the whole IP packet. A length that cannot hold the fields is raised. */
+  /** The length of the whole IP packet. The encoder raises it to the minimum that holds the probe's fields. */
   readonly length: number;
 }
 

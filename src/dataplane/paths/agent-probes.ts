@@ -61,7 +61,10 @@ export class AgentProbes implements Disposable {
     return this.#listener !== null;
   }
 
-  /** Whether this host listens, and its own firewall has let the last probe on such a path out. */
+  /**
+   * Whether agent probes can be used with this routing: this host listens for them, and its own firewall did not drop
+   * the last one sent.
+   */
   worksOn(routing: ProbeRouting, peer: Ip): boolean {
     const source = this.#sourceFor(peer);
     return this.isListening && source !== undefined && this.#sender(source, routing)?.isFiltered === false;

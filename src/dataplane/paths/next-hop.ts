@@ -1,11 +1,14 @@
-/** The address of a peer that its direct path leads to. Pure. */
+/** Chooses the next hop of the direct path to a peer: its verified local address, or else its public one. Pure. */
 import type { Lease, LeaseSide } from '../../cluster/state/leases/lease.ts';
 import { type Cidr, cidrBase } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { ActualRoute } from '../../linux/kernel.ts';
 import { isOurRoute } from '../../linux/ownership.ts';
 
-/** The local addresses at which peers have proved their keys, by IPv4 subnet. Only peers with another public address have one. */
+/**
+ * The local addresses at which peers have proved their keys, by the peer's IPv4 subnet. A peer is listed only if its
+ * local address differs from its public address.
+ */
 export type LocalAddresses = ReadonlyMap<Cidr, Ip>;
 
 export function nextHop({ subnet, publicIp }: LeaseSide, localAddresses?: LocalAddresses): Ip {

@@ -14,8 +14,8 @@ const RETRY_LONGER_MS = 60_000;
 const LOSS_MIN = 0.01;
 const LOSSES_MAX = 9;
 /**
- * During an MTU search, a length counts as too long after this many fewer losses, so that the search ends soon. A wrong
- * result is corrected within a minute.
+ * How much the threshold of `lossesThatDecide` is lowered during an MTU search, so that the search ends soon. A
+ * wrong result is corrected within a minute.
  */
 const FEWER_LOSSES_IN_SEARCH = 2;
 /** The smallest MTU that every path is assumed to have. For IPv6 the protocol guarantees it. */

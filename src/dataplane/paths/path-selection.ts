@@ -16,7 +16,7 @@ import { PATH_TRAITS, type PathSetup } from './path-setup.ts';
 const RETURN_UP_MS = 10_000;
 /** The least time between two returns to the same path. */
 const RETURN_PAUSE_MS = 60_000;
-/** How many replies a failed path needs before it is used again, so that two, ten seconds apart, are not enough. */
+/** How many replies a failed path needs before it is used again. Two replies ten seconds apart must not suffice. */
 const RETURN_REPLIES = 4;
 
 /** The path that is selected for a peer, with the history that the next selection depends on. */
@@ -172,7 +172,7 @@ function stateOf(
   // better is known.
   const other = paths.find((path) => path.setup.possible && path.evidence.state !== 'dead');
   if (other !== undefined) return { state: kind, reason: whyKept(used, other) };
-  // The peer's agent may only be stopped, which does not affect its containers.
+  // Do not report `down`: the peer's agent may merely be stopped, which does not affect its containers.
   if (evidence.dependsOnAgent)
     return { state: 'unproven', reason: "pings are dropped, and the peer's agent has stopped replying" };
   return { state: 'down', reason: `no path responds to probes any more${missing}` };
@@ -204,7 +204,10 @@ function whyNotUsed({ kind, setup, evidence }: KnownPath): string | null {
   }
 }
 
-/** The reasons of the paths that the configuration asks for, and that of the last resort in any case. */
+/**
+ * Why no path is possible: joins the reasons of the paths that the configuration asks for, and always includes the
+ * reason of the last path in the list.
+ */
 function whyImpossible(paths: readonly KnownPath[]): string {
   const reasons = paths.flatMap(({ setup }, index) =>
     !setup.possible && (setup.wanted || index === paths.length - 1) ? [setup.reason] : [],

@@ -20,7 +20,7 @@ import { type LocalAddresses, lacksLocalProof, nextHop } from './next-hop.ts';
 interface PathTraits {
   /** What messages call the path, after "the". */
   readonly name: string;
-  /** How the path's probes are routed. Two kinds may share that only if no peer has both. */
+  /** How the path's probes are routed. Two path kinds may use the same routing only if no peer has both kinds. */
   readonly probes: ProbeRouting;
 }
 
@@ -118,7 +118,7 @@ export interface PathInput {
 const WIREGUARD_PADDING = 16;
 const ALLOC = 'the alloc backend sets up no paths';
 
-/** The entries of a peer's list, in the order of `PATH_KINDS`. All tunnels share one entry. */
+/** The functions that compute a peer's paths, in the order of `PATH_KINDS`. All tunnel kinds share one function. */
 const SETUPS: Readonly<Record<Exclude<PathKind, TunnelKind> | 'tunnel', (input: PathInput) => PathSetup>> = {
   direct: directPath,
   tunnel: tunnelPath,
@@ -170,8 +170,8 @@ function tunnelPath({ config, tunnel, linkMtu, peer, side, lookup, reach }: Path
 }
 
 /**
- * The longest packet that, padded and encrypted, fits through the tunnels to and from a relay, whose MTU is
- * `legMtu`. Longer packets pass in fragments.
+ * The MTU of a relayed path: the longest packet that, padded and encrypted, fits through the tunnels to and from the
+ * relay. `legMtu` is the MTU of those tunnels. Longer packets are fragmented.
  */
 function relayedMtu(legMtu: number, relay: Lease, { family }: LeaseSide): number {
   const room = legMtu - relayOverhead(relay);
@@ -186,7 +186,7 @@ function unwanted(kind: PathKind, reason: string): PathSetup {
   return { kind, possible: false, wanted: false, reason };
 }
 
-/** The kind of path that a route in the kernel takes. The kernel's names for tunnel devices are those of our kinds. */
+/** The kind of path that a kernel route takes. Tunnel path kinds are named after the kernel's link types. */
 export function kindOfRoute({ iface }: Pick<Route, 'iface'>, links: readonly Link[]): PathKind {
   const link = links.find(({ name }) => name === iface);
   return TUNNEL_KINDS.find((kind) => kind === link?.kind) ?? 'direct';

@@ -75,7 +75,7 @@ export class ProbedPath {
   setup: PathSetup;
   evidence: Evidence = new Evidence();
   readonly mtu: PathMtu;
-  /** When the path became possible. */
+  /** When the path was added, or when its probing last started over. */
   addedMs: number;
   /** When the last short probe was sent. */
   sentMs: number | null = null;
@@ -248,7 +248,10 @@ export class PathTable {
     }
   }
 
-  /** The probes to send now, which count as sent, and when to call again if no reply arrives before. */
+  /**
+   * Returns the probes to send now, and records them as sent. `wakeAtMs` is when to call again unless a reply arrives
+   * first.
+   */
   step(nowMs: number): { readonly probes: readonly Probe[]; readonly wakeAtMs: number } {
     this.#expire(nowMs);
     if (nowMs - this.#stretchedAtMs >= STRETCH_MS) this.#setStretch(nowMs);
@@ -272,7 +275,7 @@ export class PathTable {
     };
   }
 
-  /** The probe with this id was answered. The caller has checked that the reply belongs to it. */
+  /** Records the reply to the probe with this id. The caller has checked that the reply belongs to that probe. */
   answered(id: number, nowMs: number, by: Responder = 'kernel'): void {
     const probe = this.#outstanding.get(id);
     if (probe === undefined) return;

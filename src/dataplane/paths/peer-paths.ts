@@ -156,7 +156,10 @@ export class PeerPaths implements AsyncDisposable {
     return dead;
   }
 
-  /** The public addresses of the peers on our L2 whose other paths have not replied either since the direct path stopped. */
+  /**
+   * The public addresses of the peers on our L2 whose direct path is failing, and none of whose other paths has replied
+   * since it began to fail.
+   */
   get allDead(): ReadonlySet<Ip> {
     const dead = new Set<Ip>();
     for (const peer of this.#prober.peers.values()) {
@@ -182,7 +185,9 @@ export class PeerPaths implements AsyncDisposable {
     return details;
   }
 
-  /** Whether a path to a subnet has failed, and no other works. Unlike `detailed`, this takes no time for other peers. */
+  /**
+   * Whether a path to a subnet has failed, and no other path works. Cheaper than `detailed`, which visits every peer.
+   */
   isCutOff(subnet: Cidr): boolean {
     const states = this.#prober.peers.get(subnet)?.paths.map((path) => pathStatus(path).state) ?? [];
     return states.includes('dead') && !states.includes('proven');

@@ -27,7 +27,10 @@ const REOPEN_MS = 1_000;
  * a probe's timeout while hundreds of peers fail.
  */
 const AWAITED_MAX = 4_096;
-/** The pause between calls of `onChange` while more probes are due than a step sends. Each call costs time for every peer. */
+/**
+ * The pause between calls of `onChange` while more probes are due than one step can send. The cost of each call grows
+ * with the number of peers.
+ */
 const BACKLOG_REPORT_MS = 1_000;
 
 export type OpenProbeSocket = typeof openProbeSocket;
@@ -41,7 +44,7 @@ export interface ProberOptions {
   readonly counters: (kind: PathKind) => ProbeCounters;
 }
 
-/** The socket for the probes of one address family with one probe routing. */
+/** The socket for the probes that share an address family and a routing table. */
 interface Channel {
   readonly source: Ip;
   readonly identifier: number;
@@ -126,8 +129,8 @@ export class Prober implements Disposable {
   }
 
   /**
-   * Takes note that the first routes are in the kernel. In a large cluster that takes seconds, and no probe is sent
-   * before: all paths would count as dead, and those of idle peers would not be probed again for minutes.
+   * Lets probing begin, once the first routes are in the kernel. Installing them takes seconds in a large cluster.
+   * Earlier probes would mark all paths dead, and idle peers would not be probed again for minutes.
    */
   noteRoutes(): void {
     if (this.#awaitsRoutes) this.#arm(0);
@@ -217,9 +220,9 @@ export class Prober implements Disposable {
   }
 
   /**
-   * Whether a reply comes from the probed peer. In IPv6 the probed address is an anycast address, so the reply has the
-   * source of its route. On a peer without `fwmark_reflect`, which a pod cannot set, that may be the containers' direct
-   * route, whose source is the peer's own address.
+   * Whether a reply comes from the probed peer. In IPv6 the probed address is an anycast address, so the peer takes the
+   * reply's source address from the return route. Without `fwmark_reflect`, which a pod cannot set, the peer may use
+   * the containers' direct route, and then replies from its own host address.
    */
   #isFromPeer(from: Ip, subnet: Cidr): boolean {
     if (from === cidrBase(subnet)) return true;

@@ -31,8 +31,9 @@ export function transitAddress(ownerSlot: number, peerSlot: number): Ip {
 }
 
 /**
- * The port and VNI of the transit device. It uses the port of the cluster's VXLAN, which firewalls have
- * opened, unless that VXLAN has GBP: devices on one port share GBP, which overwrites marks.
+ * The port and VNI of the transit device. It uses the port of the cluster's VXLAN, which is already open in
+ * firewalls. If that VXLAN has GBP (Group Based Policy), it uses another port, because devices on one port share the
+ * GBP setting, and GBP overwrites packet marks.
  */
 export function transitVxlan({ Backend: backend }: NetworkConfig): VxlanId {
   if (!hasVxlan(backend)) return { port: DEFAULT_PORT, vni: VNI };

@@ -40,8 +40,8 @@ export interface TransitPeer {
 }
 
 /**
- * The MTU of the transit device. It is so high that no packet is refused for its length, because clients may
- * ignore ICMP: TCP is clamped, and the rest crosses in fragments.
+ * The MTU of the transit device. It is so high that no packet is refused for its length, because clients may ignore
+ * the ICMP error. The TCP MSS is clamped instead, and other large packets cross the tunnel in fragments.
  */
 const MTU = 9_000;
 /** The nominal priority of the tunnel's routing rules: before those of VPNs, and of the container network. */
@@ -166,7 +166,8 @@ function replyRules(entries: readonly TransitPeer[]): readonly Rule[] {
   if (entries.length === 0) return [];
   const common = { family: 4, to: null } as const;
   return [
-    // With src_valid_mark, which wg-quick sets, the reverse path check of a marked reply would use the entry's table.
+    // Look up packets from the tunnel in the main table. Otherwise, with src_valid_mark (which wg-quick sets), the
+    // reverse path check of a marked reply would use the entry host's reply table.
     { ...common, priority: TRANSIT_RULE_PRIORITY, iif: TRANSIT_DEVICE, mark: 0, mask: 0, table: MAIN_TABLE },
     ...entries.map(replyTable).map((table) => ({
       ...common,

@@ -1,8 +1,8 @@
 /**
- * Finds the addresses of an entry host of forwarded ports that have a routing table of their own, by a rule
- * "from ADDRESS lookup TABLE". The reply to a forwarded connection gets its source address only after it has
- * been routed, so that rule misses it. Such a connection is marked instead, and one of tsflannel's rules
- * leads the mark to the same table.
+ * On a host that accepts connections to forwarded ports, finds the addresses that have their own routing table
+ * through a rule "from ADDRESS lookup TABLE". The reply to a forwarded connection gets its source address only after
+ * it has been routed, so that rule does not match it. Such a connection is marked instead, and one of tsflannel's
+ * rules selects the same table by the mark.
  */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
@@ -14,10 +14,10 @@ import { isOurRule, LOCAL_TABLE, MAIN_TABLE } from '../../linux/ownership.ts';
 import type { Sysctls } from '../../linux/proc/sysctl.ts';
 import { EXTERNAL_ADDRESS, isContainerBridge, isOurTunnel } from '../kernel/misrouted.ts';
 
-/** The most addresses with a source route. Further addresses reply by the main table. */
+/** The maximum number of addresses with a source route. Replies from further addresses use the main table. */
 export const SOURCE_ROUTES_MAX = 255;
 
-/** How connections that come in by `iface` to `address` are answered. */
+/** The routing of replies to connections that arrive on `iface` for `address`. */
 export interface SourceRoute {
   readonly iface: string;
   readonly address: Ip;
@@ -45,7 +45,7 @@ export function sourceRoutes({
   return routed.map((route) => ({ ...route, mark: MARKS.sourceRouted.value + tables.indexOf(route.table) }));
 }
 
-/** Whether a foreign rule routes all that the host's programs send from some addresses. */
+/** Whether a rule is foreign and selects a table for locally generated IPv4 packets by their source address alone. */
 function isSourceRule(rule: ActualRule): boolean {
   const { family, from, to, mask, iif = 'lo', table, action, isInverted, hasOtherSelectors } = rule;
   if (family !== 4 || from === undefined || table === LOCAL_TABLE || isOurRule(rule)) return false;

@@ -28,7 +28,7 @@ export class TransitFilter {
   #isInPlace = false;
   #isPrepared = false;
 
-  /** Claims the table. `onWrite` is also called when a table that was refused is accepted. */
+  /** Claims the table. `onWrite` is called after each write, including a successful retry of a refused table. */
   constructor(tables: Pick<NftTables, 'claim'>, onWrite: () => void) {
     this.#claim = tables.claim(TRANSIT_TABLE, ['ip'], onWrite);
   }
@@ -76,7 +76,7 @@ function transitRules(
   { device, peers }: TransitLayout,
   { leases, own, host, paths, engine, sourceRoutes = [] }: HostState,
 ): TransitRules {
-  // With the least MTU of all paths, a connection needs no fragments after its path has changed.
+  // Use the smallest MTU of all paths to the peer, so that a change of path causes no fragmentation.
   const pathMtu = ({ subnet }: TransitPeer): number =>
     Math.min(host.mtu, ...Object.values(paths.get(subnet)?.mtus ?? {}));
   const { publicIp } = own.attributes;

@@ -42,9 +42,9 @@ export interface TransitRules {
 }
 
 const DEVICE = nftName(TRANSIT_DEVICE);
-/** The fields of the inner frame, by their bits from the start of the outer UDP header. */
+/** The fields of the inner frame, as bit offset and length from the start of the outer UDP header. */
 const INNER = { etherType: '@th,224,16', source: '@th,336,32', destination: '@th,368,32' } as const;
-/** VXLAN, and the headers of IP and TCP. */
+/** The bytes to subtract from the path MTU to get the TCP MSS: VXLAN's overhead, and the IP and TCP headers. */
 const SEGMENT_OVERHEAD = 50 + 40;
 
 export function transitTable(rules: TransitRules): Table {
@@ -102,7 +102,8 @@ function outerChains({ vxlan, peers }: TransitRules): readonly Chain[] {
       clearMark(MARKS.transitChecked),
     ]),
     baseChain('tsf-outer-forward', FORWARD.transitForgeries, [`${toPeer} drop`]),
-    // This chain runs before the table of named networks, which gives local users' packets the same mark.
+    // Drop tunnel packets that local users have forged, which lack the mark. This chain must run before the table of
+    // named networks, which gives local users' packets the same mark.
     baseChain('tsf-outer-output', OUTPUT.transitUsers, [
       `${toPeer} meta mark != ${hex(MARKS.transitDeparture.value)} drop`,
     ]),
@@ -143,7 +144,7 @@ function sourceChain({ address, network, bridges, uplinks }: TransitRules): Chai
     // This rule does not require DNAT, because `tsflannel why` connects straight to each target host.
     `fib saddr type local ip saddr != ${TRANSIT_RANGE} snat to ${address}`,
     ...ambiguous.map((match) => `ct status dnat ${match} snat to ${address}`),
-    // Only the first NAT counts, so this one keeps another program from masquerading.
+    // Keep the source address. Only the first NAT counts, so this rule keeps another program from masquerading.
     'snat to ip saddr',
   ]);
 }

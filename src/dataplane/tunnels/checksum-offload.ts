@@ -117,7 +117,8 @@ export class ChecksumWatch implements AsyncDisposable {
     const { offload } = this.#options;
     const on = offload.checksumOffload(device);
     const state = this.#devices.get(device);
-    // The device was recreated, or another program switched its offload on. The NIC below is still the same.
+    // Switch a broken offload off again if the device was recreated or another program switched it on. No new test
+    // is needed, because the NIC below is still the same.
     if (on === true && state === 'broken') offload.setChecksumOffload(device, false);
     if (on === true && state === 'found-off') this.#devices.delete(device);
     if (on === false && (state === undefined || state === 'unknown')) this.#devices.set(device, 'found-off');

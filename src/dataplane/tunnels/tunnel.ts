@@ -34,7 +34,10 @@ export interface Tunnel {
   kernelState(input: TunnelInput): TunnelState;
   /** What the firewall has to know of the tunnel. */
   firewall(family: Family): FirewallTunnel;
-  /** Where a peer's packets come out of the tunnel; null if the peer cannot send through it. */
+  /**
+   * The interface and source MAC with which a peer's packets leave the tunnel; null if the peer cannot send through
+   * it.
+   */
   source(side: LeaseSide): PeerSource | null;
   /** The fields that describe the tunnel to a peer in `status --json`. */
   statusFields(peer: Lease, path: PathStatus): Pick<PeerStatus, TunnelKind>;

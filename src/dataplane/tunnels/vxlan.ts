@@ -1,6 +1,7 @@
 /**
- * The VXLAN tunnel: a device for each address family, and two entries for each peer behind it, a neighbour that stands
- * for the peer's device and an FDB entry for its MAC. Used by the VXLAN backend, and by host-gw as its fallback. Pure.
+ * The VXLAN tunnel: a device for each address family, and two entries for each peer: a neighbour entry with the MAC
+ * of the peer's device, and an FDB entry that maps this MAC to the peer's public address. Used by the VXLAN backend,
+ * and by host-gw as its fallback. Pure.
  */
 
 import { type Lease, subnetOf } from '../../cluster/state/leases/lease.ts';
@@ -118,7 +119,7 @@ function kernelState(backend: VxlanOptions, input: TunnelInput): TunnelState {
  */
 function vxlanDevice(backend: VxlanOptions, input: TunnelInput, family: Family): VxlanDevice | null {
   const { own, host, unfiltered } = input;
-  // VXLAN accepts any sender, so there is no device without its ingress filter.
+  // VXLAN accepts any sender, so create no device while its ingress filter is missing.
   if (unfiltered.includes(family)) return null;
   const local = hostAddress(host, family);
   if (local === null || subnetOf(own, family) === null) return null;

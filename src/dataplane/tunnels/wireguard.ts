@@ -87,7 +87,10 @@ function wireguardPeer(config: WireguardConfig, lease: Lease): WireguardPeer | n
   };
 }
 
-/** The entry for a peer on the host that holds `own`, with the endpoint and the keepalives that a host behind NAT needs. */
+/**
+ * A peer's entry as configured on the host that holds `own`. If that host is behind NAT, the entry gets keepalives, and
+ * a local endpoint if the peer is behind the same router.
+ */
 function peerOf(config: WireguardConfig, own: Lease, lease: Lease, peerCount: number): WireguardPeer | null {
   const peer = wireguardPeer(config, lease);
   if (peer === null || own.attributes.behindNat !== true) return peer;
@@ -95,7 +98,8 @@ function peerOf(config: WireguardConfig, own: Lease, lease: Lease, peerCount: nu
   const isFrequent = lease.attributes.behindNat !== true && peerCount <= FREQUENT_KEEPALIVE.peersMax;
   return {
     ...peer,
-    // Few routers pass packets from inside to their own public address, and a lost handshake costs five seconds.
+    // Behind the same router, use the peer's local address: few routers support hairpin NAT, and a lost handshake costs
+    // five seconds.
     endpoint: (direct?.sharesRouter ? direct.local : null) ?? peer.endpoint,
     keepaliveSeconds: peer.keepaliveSeconds || (isFrequent ? FREQUENT_KEEPALIVE.seconds : KEEPALIVE_SECONDS),
   };

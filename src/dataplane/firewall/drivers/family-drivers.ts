@@ -120,7 +120,7 @@ export class FamilyDrivers {
     const { ip } = FAMILY_WORDS[this.family];
     const table = await this.#nftables.list(ip, DOCKER_TABLE);
     if (table !== '') return parseDockerBridges(table ?? '');
-    // An nft that crashes on the table's sets still lists the names of its chains.
+    // Fall back to the chain names, which nft can still list even if it crashes on the table's sets.
     const chainList = await output(this.#exec, ['nft', 'list', 'chains', ip]);
     return assumeDockerBridges(chainList, this.#lastRead.docker?.acceptMark ?? null);
   }

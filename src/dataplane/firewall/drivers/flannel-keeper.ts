@@ -32,14 +32,17 @@ export class FlannelKeeper {
     this.#watch = watch;
   }
 
-  /** Whether the chains, or the main table's masquerade, stand in for flannel's nftables tables. */
+  /**
+   * Whether flannel's nftables tables may be removed, because these chains or the masquerade in tsflannel's main
+   * table replace them.
+   */
   get replacesTables(): boolean {
     return this.#replacesTables;
   }
 
   /**
-   * Repairs flannel's chains. Until the chains were in place once, a failure throws TsflannelError and ends
-   * the pass, so that the earlier rules stay and the agent does not become ready.
+   * Repairs flannel's chains. Before the first success, a failure throws TsflannelError and ends the pass, so that
+   * the earlier rules stay and the agent does not become ready.
    */
   async apply(
     tables: VariantTables,
@@ -70,7 +73,7 @@ export class FlannelKeeper {
     const nat = (await this.#readLegacyNat(tool)) ?? tables.nat;
     const script = repairFlannelChains({ ...tables, nat }, config, family);
 
-    // A table that iptables cannot list seems empty, and each pass would add another jump to it.
+    // Refuse to write to a table that iptables cannot list: it seems empty, so each pass would add another jump.
     const unknown = unreadable.find((table) => script.includes(`*${table}\n`));
     if (unknown !== undefined) throw incompatible(tool, unknown);
     await runRestore(this.#exec, tool, script);

@@ -92,7 +92,7 @@ export function withdrawFlannel(save: string): string {
   const tables = parseTables(save);
   return FLANNEL_CHAINS.map(({ table, parent, chain }) => {
     const chains = tables.get(table) ?? NO_CHAINS;
-    // iptables deletes a rule only in its full wording.
+    // Turn each listed `-A` line into `-D`, because iptables needs the whole rule specification to delete it.
     const lines = rulesOf(chains, parent)
       .filter((rule) => rule.endsWith(` -j ${chain}`) || COMMENT.test(rule))
       .map((rule) => rule.replace(/^-A/, '-D'));

@@ -19,7 +19,10 @@ import { readRuleset, saveVariants } from './read-ruleset.ts';
 
 /** The most tables that are listed one by one. Each takes a process, so with more, reading everything is cheaper. */
 export const LISTED_TABLES_MAX = 4;
-/** The remarks on a table with native rules or base chains: those of iptables-save, and `REBUILT_NOTE`. */
+/**
+ * Matches the comment lines that mark a table with native nftables rules or base chains: the warning of
+ * iptables-save, and `REBUILT_NOTE`.
+ */
 const NATIVE_PART = /^# (Table|Rebuilt) /m;
 /** Matches the table names that are safe to pass to nft, which might parse any other as a further command. */
 export const PLAIN_NAME: RegExp = /^\w[\w-]*$/;
@@ -27,7 +30,7 @@ export const PLAIN_NAME: RegExp = /^\w[\w-]*$/;
 export class ForeignTables {
   readonly #exec: Exec;
   readonly #watch: RuleChanges | null;
-  /** The rules in iptables' tables, as of this fingerprint. */
+  /** The cached rules of iptables' tables, valid while their fingerprint equals `state`. */
   readonly #known = new Map<Family, { readonly state: string; readonly rules: Ruleset }>();
 
   constructor(exec: Exec, watch: RuleChanges | null) {

@@ -105,7 +105,10 @@ export class Iptables {
     };
   }
 
-  /** Reads the host's default variant. The watch then ignores its blocklists, which change with each ban. */
+  /**
+   * Reads the host's default variant of iptables, and tells the watch to ignore the blocklist chains in it, which
+   * change with each ban.
+   */
   async #readUsual(): Promise<VariantTables> {
     const watch = this.#watch;
     const version = watch?.lacksLegacyTables() ? watch.versionOf(this.#family, 'filter') : null;
@@ -150,7 +153,7 @@ export class Iptables {
     const found = updateFound(tables.filter, wanted, memory.found);
     const changes = transactions(tables, this.#asPrinted(wanted), found);
 
-    // A table that iptables cannot list seems empty, and each pass would add our jumps to it again.
+    // Do not write a table that iptables cannot list: it seems empty, so each pass would add our jumps to it again.
     const errors = new Map<TableName, TsflannelError>();
     for (const name of TABLES)
       if (tables.unreadable?.includes(name) && changes.delete(name))
@@ -168,8 +171,8 @@ export class Iptables {
       const after = await this.read();
       this.#learnSpellings(wanted, written, after);
 
-      // This write has reset tsflannel's own FORWARD policy of DROP. Record that, because any later DROP is
-      // another program's.
+      // This write has reset the FORWARD policy, which tsflannel had set to DROP, to ACCEPT. Record that, because any
+      // later DROP is another program's.
       if (found.forwardPolicyAccept && !errors.has('filter'))
         await memory.store({ ...found, forwardPolicyAccept: false });
       if (wanted.raw === null && changes.has('raw') && after.ownsRaw) await this.#deleteRaw(after.tool);
@@ -204,7 +207,7 @@ export class Iptables {
       await runRestore(this.#exec, tool, script);
       return { script, errors: new Map() };
     } catch {
-      // A table has probably changed since it was read. Otherwise the second try fails like the first.
+      // Retry, because a table has probably changed since it was read. Any other error recurs in the second try.
       return await this.#writeEach([...changes.keys()], wanted, memory);
     }
   }
@@ -267,7 +270,7 @@ export class Iptables {
       // The kernel refuses this if Docker has added a rule meanwhile.
       await runRestore(this.#exec, tool, transaction('raw', ['-X PREROUTING']));
 
-      // iptables does not list native chains and sets.
+      // Check with nft that the table is empty, because iptables does not list native chains and sets.
       const listing = await output(this.#exec, ['nft', '--terse', 'list', 'table', ...table.split(' ')]);
       if (listing.trim() !== `table ${table} {\n}`) return;
 

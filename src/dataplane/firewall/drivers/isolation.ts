@@ -93,7 +93,7 @@ export class Isolation {
     const { outcome, variant, error } = await this.#setTable(config, links, established);
     const isolated = await this.#isolatedBy(variant, withNetworks(config, established));
 
-    // If one of these is refused, an outdated table would drop valid frames, so the fallback is no table.
+    // If the kernel rejects one of these tables, remove it, because an outdated version would drop valid frames.
     const optional = [
       await this.#arp.set(arpTables(networks), []),
       await this.#ports.set(bridgePortTables(config), []),
@@ -116,8 +116,8 @@ export class Isolation {
   }
 
   /**
-   * Installs the isolation table. Its last variant has only the established networks, in case a new one's
-   * rules are refused.
+   * Installs the isolation table. If the kernel rejects a new network's rules, the last fallback is a table with only
+   * the established networks.
    */
   #setTable(
     config: FirewallConfig,
@@ -166,8 +166,8 @@ export class Isolation {
   }
 
   /**
-   * Removes all but the bridge filter and the restrictions, which stay while bridges or the tunnel need them.
-   * Resolves to whether the filter stays. Throws TsflannelError.
+   * Removes the isolation. The restrictions stay while named networks have bridges. The bridge filter stays then too,
+   * or if it has to keep the tunnel closed. Resolves to whether the bridge filter stays. Throws TsflannelError.
    */
   async remove(interfaces: HostInterfaces, keepsTunnelClosed: boolean): Promise<boolean> {
     this.#problems = [];
@@ -218,7 +218,8 @@ export class Isolation {
     try {
       if (tables !== null) await filter.restrictions.write(tables);
       if (isNeeded) await filter.write(vxlanIdOf(config));
-      // Docker creates its bridges when it starts. Until then it may have networks that no bridge shows.
+      // Remove the filter only while Docker runs: it creates its bridges when it starts, so until then it may have
+      // networks without a bridge.
       else if (engine !== null && engine.isStopped !== true) await filter.remove();
       return [];
     } catch (error) {

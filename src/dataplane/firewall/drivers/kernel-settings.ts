@@ -1,7 +1,7 @@
 /**
- * Changes the sysctls that a firewall configuration needs. Each old value is recorded first, so that `down`
- * can restore it. The neighbour limits of a large cluster are the exception, and stay until a reboot: below
- * its present size, the table would refuse new neighbours of every program.
+ * Changes the sysctls that a firewall configuration needs. Each old value is recorded first, so that `down` can
+ * restore it. The neighbour limits of a large cluster are the exception, and stay until a reboot: with a limit below
+ * its current size, the neighbour table would refuse new entries for every program.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { FAMILIES, type Family, ipFamily } from '../../../lib/net/ip.ts';
@@ -112,7 +112,10 @@ export class KernelSettings {
     await this.#records.storeFound({ ...found, sysctls: Object.fromEntries(others) });
   }
 
-  /** Drops the old limits that were recorded for a named network, so that `down` does not restore them. */
+  /**
+   * Forgets the original neighbour limits, which were recorded when a named network needed higher ones, so that
+   * `down` does not restore them.
+   */
   async #forgetNeighbourLimits(): Promise<void> {
     const found = await this.#records.readFound();
     const entries = Object.entries(found.sysctls);

@@ -29,18 +29,18 @@ const FORMAT_VERSION = 1;
 
 /** The observations of one address family. */
 export interface Observed {
-  /** What the host had before we turned forwarding on; null if we did not. */
+  /** The host's interfaces and rules before tsflannel turned forwarding on; null if it did not. */
   readonly baseline: Baseline | null;
-  /** Where Docker has had rules; null until it has responded. */
+  /** The tables in which Docker was seen to have rules; null until Docker has responded. */
   readonly docker: SeenRules | null;
   /** The IPv6 subnets that stay blocked for external hosts after `down`. Left out by versions up to 1.2. */
   readonly closed?: ClosedSubnets;
 }
 
-/** A peer that sends from other MACs than ARP gives for its address. */
+/** A peer whose frames have source MACs other than the one that ARP gives for its address. */
 export interface VaryingPeer {
   readonly address: Ip;
-  /** Whether the peer did so while its tunnel responded, which rules out a short outage of the host. */
+  /** True if the peer's tunnel responded while its direct path failed, which rules out a short outage of the peer. */
   readonly isCertain: boolean;
 }
 

@@ -1,9 +1,9 @@
 /**
- * A table that protects containers, and what stands in for it if nft or the kernel refuses it. In this order:
+ * Installs an nftables table that protects containers. If nft or the kernel rejects it, the fallbacks are, in order:
  *
  * 1. A variant without the feature that may be the cause.
  * 2. The table that the kernel has from earlier, so that a failure cuts no traffic that was protected.
- * 3. Rules that keep the containers closed.
+ * 3. Rules that block the containers' traffic.
  */
 
 import type { Table, TableFamily, TableName } from '../../../linux/firewall/nft/nft-description.ts';

@@ -21,7 +21,7 @@ export interface Drop {
   readonly protocol: number;
   /** The destination port; 0 for ICMP. */
   readonly port: number;
-  /** The destination before NAT; left out if that is the same. */
+  /** The destination before NAT; left out if NAT did not change it. */
   readonly published?: { readonly address: Ip; readonly port: number };
   readonly packets: number;
   /** The time since the last packet. */

@@ -1,6 +1,6 @@
 /**
- * Reads the source NAT of other programs for a pass over the firewall. The pass has read one variant of
- * iptables already, so tools are started only for the tables that this reading lacks. Most hosts have none.
+ * Reads the source NAT rules of other programs during a firewall pass. The pass has already listed one variant of
+ * iptables (legacy or nft), so tools run only for the tables outside that listing. Most hosts have no such tables.
  */
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, output } from '../../../linux/firewall/exec.ts';
@@ -19,7 +19,10 @@ import type { HostSourceNat } from '../rules/foreign/source-nat.ts';
 import { LISTED_TABLES_MAX, PLAIN_NAME } from './foreign-tables.ts';
 import { saveVariants } from './read-ruleset.ts';
 
-/** The runtimes' tables, which are not read: they masquerade only for containers, and change with each. */
+/**
+ * The tables of Docker and kube-proxy. They are not read, because they masquerade only for containers, and change
+ * whenever the containers do.
+ */
 const RUNTIME_TABLES: readonly string[] = [DOCKER_TABLE, KUBE_PROXY_TABLE];
 
 /**

@@ -21,10 +21,10 @@ import type { System } from '../../../linux/system.ts';
 import { isFromClient, type SocketsByAddress } from '../mid-stream/client-evidence.ts';
 import type { LocalSockets } from '../mid-stream/local-sockets.ts';
 
-/** The delay before conntrack is read, so that one read serves the tables that return together. */
+/** The delay before conntrack is read, so that one read serves all tables that are restored together. */
 const DELAY_MS = 250;
 const RETRY_MS = 30_000;
-/** The most connections whose sockets are looked for. The ports decide about further connections. */
+/** The most connections whose sockets are looked up to tell client from server. Beyond that, port numbers decide. */
 const CONNECTIONS_MAX = 65_536;
 
 type Conntrack = Pick<System, 'scanConntrack' | 'deleteConntrackEntries'>;
@@ -89,7 +89,7 @@ export function isUnchecked(
   const { protocol, src, dst } = entry.original;
   if (isTranslatedTunnel(entry, rechecks)) return true;
 
-  // The rules have seen a translated entry, and deleting it would lose the translation.
+  // Keep an entry with NAT: the rules have already seen it, and deleting it would lose the translation.
   if (protocol !== IP_PROTOCOL.tcp || isTranslated(entry)) return false;
   if (isProtectedMidStream(entry, rechecks) && !isFromClient(entry.original, sockets)) return true;
   return rechecks.some(

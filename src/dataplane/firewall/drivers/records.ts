@@ -1,6 +1,7 @@
 /**
- * The firewall's two files in the run directory, found.json and observed.json. Both are valid for one boot.
- * Nothing is cached, and writes must not overlap.
+ * Reads and writes the firewall's two files in the run directory: found.json, with the host's settings before we
+ * changed them, and observed.json, with observations that cannot be read from the kernel again. Both are valid for
+ * one boot. Nothing is cached, and writes must not overlap.
  */
 import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';

@@ -76,7 +76,7 @@ export class RestrictionDriver {
     return this.#problems;
   }
 
-  /** The networks among `networks` that need no restrictions, or have them from an earlier agent. */
+  /** Returns the networks that need no restrictions, or that an earlier agent's tables already restrict. */
   async inherit(networks: readonly NetworkNeeds[]): Promise<readonly NetworkNeeds[]> {
     const lacking = await this.#lackingTables(networks);
     const inherited = networks.filter((network) => !lacking.includes(network));
@@ -130,7 +130,10 @@ export class RestrictionDriver {
     return [...new Set([...outdated, ...lacking].map(({ bridge }) => bridge))];
   }
 
-  /** Records a refused update. Returns null on a host that neither has nor needs the tables. */
+  /**
+   * Adds a refused update to `failures`, and returns its problem. Does nothing and returns null on a host that
+   * neither has nor needs the tables.
+   */
   async #report(
     error: unknown,
     networks: readonly FirewallNetwork[],
@@ -149,7 +152,7 @@ export class RestrictionDriver {
     for (const claim of [this.#packets, this.#frames.claim]) await setOrThrow(claim, []);
   }
 
-  /** The networks that need a table which the kernel does not have, or does not have for them. */
+  /** The networks for which a required table is missing from the kernel, or does not cover their bridge. */
   async #lackingTables(networks: readonly NetworkNeeds[]): Promise<readonly NetworkNeeds[]> {
     const enforced = networks.filter(isEnforced);
     const confined = networks.filter(({ egress }) => egress === 'internet');
@@ -167,8 +170,8 @@ export class RestrictionDriver {
   }
 
   /**
-   * Announces the host's MAC for all addresses of enforced networks. Containers that have learnt each other's
-   * MACs would otherwise keep sending there for up to a minute.
+   * Announces the host's MAC for all addresses of enforced networks. Containers that have learnt each other's MACs
+   * would otherwise keep bypassing the host for up to a minute.
    */
   #attractNeighbours(): void {
     try {

@@ -24,7 +24,7 @@ import type { FamilyDrivers } from './family-drivers.ts';
 export class SubnetFilter {
   readonly #families: Readonly<Record<Family, FamilyDrivers>>;
   readonly #bootFilter: SubnetBootFilter | null;
-  /** What the subnet filter closed before this agent's first pass, which replaces it. */
+  /** The subnets that were closed when this agent started. Cached because its first pass replaces the subnet filter. */
   #inherited: { readonly closed: ClosedSubnets | undefined } | null = null;
 
   constructor(families: Readonly<Record<Family, FamilyDrivers>>, bootFilter: SubnetBootFilter | null) {
@@ -33,16 +33,16 @@ export class SubnetFilter {
   }
 
   /**
-   * Reads the closed subnets from the kernel's table, or else from the drop-in, which survives a flush of the
-   * rules. Used by a removal if no agent has recorded them.
+   * Reads the closed subnets from the kernel's table, or else from the drop-in, which survives a flush of the rules.
+   * Used when tsflannel's rules are removed, if no agent has recorded the closed subnets.
    */
   async readClosed(isOurForwarding: boolean): Promise<ClosedSubnets | undefined> {
     return (await this.#readTable(isOurForwarding)) ?? (await this.#bootFilter?.readClosed());
   }
 
   /**
-   * Reads the subnets that the kernel's main table closes. An agent's ingress filter counts only with `isOurForwarding`,
-   * because it may exist for other reasons.
+   * Reads the subnets that the kernel's main table closes. An agent's ingress filter may exist for other reasons, so
+   * it counts only if tsflannel turned IPv6 forwarding on (`isOurForwarding`).
    */
   async #readTable(isOurForwarding: boolean): Promise<ClosedSubnets | undefined> {
     const table = await this.#families[6].main.claim.inspect();
@@ -91,7 +91,8 @@ export class SubnetFilter {
     closed: ClosedSubnets | undefined,
     interfaces: HostInterfaces,
   ): Promise<void> {
-    // Docker creates its bridges when it starts. Until then it may have networks that no bridge shows.
+    // Keep the drop-in as it is until Docker runs. Docker creates its bridges when it starts, so until then the
+    // interfaces may not show all its networks.
     if (engine === null || engine.isStopped === true) return;
     try {
       await this.#bootFilter?.write(this.filtered(closed, interfaces));

@@ -12,8 +12,8 @@ const countersOf = cached((config: FirewallConfig) =>
 );
 
 /**
- * Reads the packet counts of the subnets that have had packets lately. Returns null if a set does not exist yet, or
- * another program has removed it.
+ * Reads the packet counts of the subnets with recent traffic. Returns null if an nftables set that holds the counters
+ * does not exist yet, or another program has removed it.
  */
 export function readCarried(
   counters: Pick<NftablesCounters, 'read'>,

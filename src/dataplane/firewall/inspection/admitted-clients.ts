@@ -1,13 +1,14 @@
 /**
- * Finds the external clients that reach the unpublished ports of this host's containers. The gateway filter lets only
- * those through to the containers of other hosts. Pure.
+ * Finds the external clients that can reach the unpublished ports of this host's containers. The gateway filter lets
+ * only these clients through to the containers of other hosts. Pure.
  *
- * Usually there are none. But where only Docker's rules in iptables close the containers, the administrator's accepts may
- * open them, such as `-A FORWARD -i wg0 -j ACCEPT` before Docker 28. So each accept names a group of clients, and a sample
- * connection of that group is followed through all rules, once for each range of sources that they tell apart. A rule
- * that cannot be followed admits nobody. Where the ranges are too many, one sample decides for the whole group.
+ * Usually there are none. But where only Docker's iptables rules protect the containers, an accept rule of the
+ * administrator may expose them, such as `-A FORWARD -i wg0 -j ACCEPT` before Docker 28. So each accept rule defines
+ * a group of clients, and a sample connection of that group is evaluated against all rules, once for each source
+ * range that the rules distinguish. A rule that cannot be evaluated admits nobody. If there are too many ranges, one
+ * sample decides for the whole group.
  *
- * A router often has its firewall in nftables, and leaves iptables open. So native chains count too.
+ * A router often has its firewall in nftables, and leaves iptables open. So native nftables chains count too.
  */
 import { cidrCovers, parseCidr } from '../../../lib/net/cidr.ts';
 import { ipFamily } from '../../../lib/net/ip.ts';
@@ -111,7 +112,8 @@ function admittedBy(
   };
   if (isAdmitted(ANYBODY)) return null;
 
-  // A client has to pass every base chain, and each may name another of its properties.
+  // Narrow the groups by each base chain in turn: a client has to pass all of them, and each may match on a different
+  // property, such as the interface or the port.
   let groups: readonly Clients[] = [ANYBODY];
   for (const base of bases) groups = withAccepted(groups, base, toContainer, config);
 
@@ -139,13 +141,13 @@ function maySkipLastRule({ chains }: ClientRules): boolean {
 }
 
 /**
- * Whether only iptables decides who reaches the containers. False if something else closes them, or if the
- * present rules say nothing about them.
+ * Whether only iptables decides who reaches the containers. False if nftables protects them, or if the iptables rules
+ * are no guide: the host has no containers, or the filter table is unreadable or has lost Docker's rules.
  */
 function dependsOnIptables({ config, family, rules, seen, ingress }: ClientFacts): boolean {
   const { tables, docker } = rules;
   const isClosedInNftables = docker !== null || ingress.openBridges.includes(family.bridge ?? DEFAULT_DEVICE);
-  // This is also the time between a boot and Docker's start.
+  // Also true between a boot and Docker's start.
   const hasNoContainers = config.engine === null && family.bridge === undefined;
   const hasLostDockerRules = seen?.places.includes('filter') === true && !jumpsToDocker(tables.filter);
   const isUnreadable = tables.unreadable?.includes('filter') && !tables.nativeTables?.includes('filter');
@@ -191,7 +193,7 @@ function withoutOwnRules(table: ChainTable): ChainTable {
   );
 }
 
-/** Adds to `groups` the parts of them that an accept in or below the base chain names. */
+/** `groups`, plus each subgroup that is matched by an accept rule in the base chain or in a chain that it leads to. */
 function withAccepted(
   groups: readonly Clients[],
   { base, chains }: ClientRules,
@@ -223,7 +225,7 @@ function withAccepted(
   return [...found.values()];
 }
 
-/** The parts of a group that a rule names. A rule with a list of ports has one part for each. */
+/** The subgroups that a rule's conditions select. A list of ports gives one subgroup for each port. */
 function narrowed(clients: Clients, conditions: readonly Condition[]): readonly Clients[] {
   let parts: readonly Clients[] = [clients];
   for (const { field, values, isNegated } of conditions) {
@@ -248,7 +250,8 @@ function sampleOf(clients: Clients, toContainer: RoutedPacket): RoutedPacket | n
   const src = clients.src === undefined ? toContainer.src : parseBounds(clients.src)?.[1];
   const protocol = PROTOCOLS.find((name) => namesProtocol(clients.protocol ?? 'tcp', name));
   const port = clients.port === undefined ? OTHER_PORT : parsePorts(clients.port)?.first;
-  // nft also matches a port without a protocol, and may list a protocol by its number.
+  // Require tcp or udp by name with a port: an nft rule may match a port without a protocol, or list the protocol by
+  // its number.
   if (clients.port !== undefined && clients.protocol !== 'tcp' && clients.protocol !== 'udp') return null;
   if (!isMatchable(iface) || src === undefined || protocol === undefined || port === undefined) return null;
   return { ...toContainer, in: iface, src, protocol, port };

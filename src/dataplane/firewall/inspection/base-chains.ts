@@ -13,13 +13,13 @@ import { isBridgeDispatch } from './docker-nftables.ts';
 export interface BaseChain {
   readonly table: string;
   readonly name: string;
-  /** The words that name the table in front of a quoted rule. */
+  /** The prefix that names the table when a message quotes a rule, such as "iptables -t filter ". */
   readonly label: string;
   /** The text of the chain's policy; null if the policy accepts. */
   readonly dropPolicy: string | null;
   /** The rules of any chain of the table; undefined if there is no such chain. */
   readonly rulesOf: (chain: string) => Iterable<ForeignRule> | undefined;
-  /** The place of a rule in any chain of the table; without a rule, the place of the chain's policy. */
+  /** The position of a rule in any chain of the table; without `rule`, that of the chain's policy. */
   readonly placeOf: (chain: string, rule?: string) => RulePlace;
 }
 

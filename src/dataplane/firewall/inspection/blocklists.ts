@@ -1,10 +1,12 @@
 /** Finds the long chains of iptables in which programs such as fail2ban list the addresses that may not reach the host. Pure. */
 import { type ChainTable, rulesOf } from '../../../linux/firewall/iptables/iptables-text.ts';
 
-/** The fewest rules of a blocklist. Reading a shorter chain again costs less than starting the tool. */
+/** The fewest rules of a blocklist. Rereading a shorter chain after each ban costs less than starting iptables-save. */
 const RULES_MIN = 256;
 
-/** The long chains of the table `filter` that lead to no other, and that packets for the host meet but forwarded ones do not. */
+/**
+ * The long chains of the `filter` table that are reachable from INPUT but not from FORWARD, and jump to no other chain.
+ */
 export function hostBlocklists(filter: ChainTable): readonly string[] {
   const long = [...filter].filter(
     ([name, { policy, rules }]) =>

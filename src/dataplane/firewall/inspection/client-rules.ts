@@ -62,7 +62,7 @@ export function drops({ base, chains }: ClientRules, packet: RoutedPacket): bool
   return endsInDrop({ ...base, rulesOf }, packet);
 }
 
-/** Whether the rule certainly matches the packet, apart from the sources that it excludes. */
+/** Whether the rule certainly matches the packet if its negated source conditions are ignored. */
 export function namesSample({ sources, rest }: ClientRule, packet: RoutedPacket): boolean {
   const src = ipToBigInt(packet.src);
   const required = rest.conditions.filter(({ field, isNegated }) => field !== 'src' || !isNegated);
@@ -71,7 +71,7 @@ export function namesSample({ sources, rest }: ClientRule, packet: RoutedPacket)
   );
 }
 
-/** The ranges that overlap `whole`, in the rules that the packet may meet with any source. */
+/** The source ranges that overlap `whole`, from all rules that the packet could match if its source were ignored. */
 export function* namedSources(
   all: readonly ClientRules[],
   packet: RoutedPacket,
@@ -95,7 +95,10 @@ export function* namedSources(
   }
 }
 
-/** Looks up a chain's rules in their order, without those that list only sources outside a range. */
+/**
+ * Indexes a chain's rules by source. The returned function lists them in order for an address range, skipping rules
+ * that name only sources outside that range.
+ */
 const rulesFor = cached((rules: readonly ClientRule[]) => {
   const general: number[] = [];
   const listed: (readonly [Range, number])[] = [];

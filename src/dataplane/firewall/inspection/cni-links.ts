@@ -1,6 +1,6 @@
 /**
- * Finds the interfaces of containers that a CNI runtime, such as Nomad or a kubelet, keeps on a network of its own. They
- * pass the gateway filter as Docker's private bridges do, but not the ingress filter. Pure.
+ * Finds the interfaces of containers that a CNI runtime, such as Nomad or a kubelet, keeps on a network of its own.
+ * Like Docker's private bridges, they pass the gateway filter. They do not pass the ingress filter. Pure.
  */
 
 import { groupBy } from '../../../lib/collections/group-by.ts';
@@ -83,7 +83,7 @@ export function findCniLinks(facts: LinkFacts): CniLinks {
   const usual = {
     names: BRIDGE_NAMES,
     prefixes: [...BRIDGE_PREFIXES, ...podPrefixes(facts)],
-    // The name lxcbr0 has Cilium's prefix.
+    // Exclude LXC's bridge lxcbr0, which would match Cilium's prefix `lxc`.
     exceptions: hasKubelet ? ['lxcbr0'] : [],
   };
   const ofCni = sourceNat.filter(({ runtime }) => runtime === 'cni' || runtime === 'kubernetes');
@@ -117,8 +117,8 @@ export function findCniLinks(facts: LinkFacts): CniLinks {
 }
 
 /**
- * The prefixes of the interfaces of this host's pods that have no bridge. Without a kubelet, only the
- * masquerade of an address that is on no bridge shows that `ptp` is in use.
+ * The interface prefixes of this host's pods that have no bridge. Without a kubelet, the only sign of the plugin
+ * `ptp` is a CNI masquerade rule for an address outside all bridges' ranges.
  */
 function podPrefixes({ interfaces, sourceNat, hasKubelet }: LinkFacts): readonly string[] {
   if (hasKubelet) return POD_PREFIXES;

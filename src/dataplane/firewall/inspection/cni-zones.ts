@@ -1,4 +1,4 @@
-/** Finds the bridges of a host's pods, and sorts its interfaces for the rules of cni-accepts.ts. Pure. */
+/** Finds the bridges of a host's pods, and classifies its interfaces for the rules of cni-accepts.ts. Pure. */
 
 import { type BridgeRange, bridgeRanges } from '../../../lib/net/bridges.ts';
 import { isMatchable } from '../../../linux/firewall/interface-names.ts';
@@ -26,8 +26,8 @@ export function podBridges(
 }
 
 /**
- * The bridge that the first pod will create, if any. It is planned for now, so that the pods' accept rules
- * are already placed after foreign drops when that pod starts.
+ * The bridge that the first pod will create, if any. Its accept rules are planned in advance, so that they are
+ * already placed after foreign drop rules when that pod starts.
  */
 export function awaitedPodBridges(
   { masqueradesPods }: FirewallConfig,
@@ -39,7 +39,7 @@ export function awaitedPodBridges(
 }
 
 /**
- * This host's interfaces, sorted for the accepts for pods. Null unless the policy of FORWARD is DROP, and the
+ * This host's interfaces, classified for the pods' accept rules. Null unless the policy of FORWARD is DROP, and the
  * host is set up for pods.
  */
 export function cniZones(
@@ -59,7 +59,7 @@ export function cniZones(
   return {
     network: family.network,
     pods,
-    // Docker may create these two while no agent runs.
+    // DOCKER_BRIDGES count even if they do not exist yet: Docker may create them while no agent runs.
     closed: [...new Set([...DOCKER_BRIDGES, ...closed])].filter(isMatchable).sort(),
     open: interfaces.links.filter((link) => !isClosed(link)).map(({ name }) => name),
   };

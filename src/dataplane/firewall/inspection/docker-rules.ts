@@ -1,6 +1,6 @@
 /**
- * Notices that Docker's own firewall rules are gone, as after a flush. Docker's API does not say whether it keeps rules
- * (`--iptables=false`), so only rules that were seen since Docker started can be missed. Pure.
+ * Detects that Docker's own firewall rules are gone, as after a flush. Docker's API does not say whether Docker manages
+ * rules at all (`--iptables=false`), so rules count as missing only if they were seen since Docker started. Pure.
  */
 
 import { problem } from '../../../api/problems/catalogue.ts';
@@ -51,8 +51,8 @@ export function missingRules(
 }
 
 /**
- * The bridges that Docker would protect with a FORWARD policy of DROP, as far as it has named them. Null if it would not
- * set the policy, because it keeps no rules in iptables.
+ * The bridges that Docker would protect with a FORWARD policy of DROP, as far as its rules and its networks name them.
+ * Null if Docker would not set the policy, because it keeps no rules in iptables.
  */
 export function bridgesBehindPolicy(
   seen: SeenRules | null,

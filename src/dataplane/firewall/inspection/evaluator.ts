@@ -33,7 +33,7 @@ export interface Ruleset {
   readonly hasNftCrashed?: true;
   /** The tables of iptables-nft that only nft can list. iptables-legacy may have others of the same names. */
   readonly nativeTables?: readonly string[];
-  /** What the host lacks of iptables; left out if nothing. */
+  /** Why iptables cannot be used on this host; left out if it can. */
   readonly lacks?: IptablesLack;
 }
 
@@ -118,7 +118,7 @@ export function findDrops(ruleset: Ruleset, hooks: readonly Hook[], packet: Pack
     return { rule, base, chain, place, path, undecided, isCertain: !walk.possiblyAccepted };
   });
 
-  // A packet that a rule exempts from conntrack may pass by an accept for untracked packets.
+  // If a NOTRACK rule may match, evaluate the packet as untracked too: a rule for untracked packets may accept it.
   const untracking = walks.flatMap(({ undecided }) => undecided).filter(isNotrack);
   if (untracking.length === 0 || packet.state === 'untracked' || !hooks.includes('forward')) return drops;
   const ofUntracked = findDrops(ruleset, hooks, { ...packet, state: 'untracked' });
@@ -130,7 +130,7 @@ function isNotrack({ action, text }: ForeignRule): boolean {
   return action.kind === 'continue' && /\bnotrack\b/i.test(text);
 }
 
-/** The rules whose effect on this packet cannot be told, such as those for ports if its port is arbitrary. */
+/** The rules whose effect on this packet is unknown, such as rules that match a port if the packet's is arbitrary. */
 export function undecidedRules(
   ruleset: Ruleset,
   hooks: readonly Hook[],

@@ -1,4 +1,7 @@
-/** Lists the source NAT of other programs, by following their rules from the hook postrouting in both dialects. Pure. */
+/**
+ * Lists the source NAT rules of other programs, by following the iptables and nftables chains from the postrouting
+ * hook. Pure.
+ */
 import type { Family } from '../../../lib/net/ip.ts';
 import { NO_CHAINS } from '../../../linux/firewall/iptables/iptables-text.ts';
 import { type Condition, type ForeignRule, UNKNOWN } from '../rules/foreign/foreign-rule.ts';
@@ -70,7 +73,10 @@ export function findSourceNat(ruleset: Ruleset, family: Family): HostSourceNat {
   };
 }
 
-/** Records the source NAT in and below a chain. Returns the accepts there, which also hold for the caller. */
+/**
+ * Records the source NAT rules in a chain and in the chains that it jumps to. Returns the conditions under which
+ * these chains accept a packet, which also exempt it from the calling chain's later rules.
+ */
 function follow(search: Search, chain: string, incoming: Incoming, depth: number): Incoming['exemptions'] {
   const { base, origin, family, found } = search;
   let { exemptions } = incoming;
@@ -130,7 +136,10 @@ function runtimeNamed(name: string): NatRuntime | null {
   return RUNTIME_NAMES.find(([pattern]) => pattern.test(name))?.[1] ?? null;
 }
 
-/** Recognises the rules by which a container reaches its own published port, and the host a container's. */
+/**
+ * Whether a rule is for hairpin NAT: from a container to its own published port, or from the host to a published
+ * port.
+ */
 function isHairpin(conditions: readonly Condition[]): boolean {
   const [src, dst, srcType] = ['src', 'dst', 'srcType'].map((wanted) =>
     conditions.find(({ field, isNegated }) => field === wanted && !isNegated)?.values?.join(),

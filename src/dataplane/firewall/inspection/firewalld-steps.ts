@@ -1,8 +1,9 @@
 /**
  * Works out what firewalld lacks to forward container traffic. Pure.
  *
- * Docker puts its bridges into a zone, which one policy opens. Other bridges get a policy by address range. A policy
- * for a zone would miss them: Podman binds its subnets to the zone `trusted`, which takes precedence.
+ * Docker puts its bridges into the zone `docker`, so one policy for that zone permits their traffic. Other bridges
+ * get a policy by address range. A policy for a zone would not match their traffic: Podman binds its subnets to the
+ * zone `trusted`, which takes precedence.
  */
 
 import { commandWord } from '../../../api/problems/definition.ts';
@@ -36,7 +37,7 @@ const PORT_RULE = /^(tcp|udp) dport ([\d-]+) accept$/;
  */
 const DISPATCH_CHAIN = 'filter_FORWARD_POLICIES';
 const DEFAULT_ZONE = /^jump filter_FWD_(?!policy_)(\S+)$/;
-/** The start of the names of all bridges that tsflannel has a runtime create. */
+/** The name prefix of every bridge that the container runtime creates for tsflannel. */
 const OWN_PREFIX = 'tsfl';
 
 export function firewalldChains({ nftables }: Ruleset): readonly NftChain[] {
@@ -59,8 +60,8 @@ export function dockerZoneSteps(
 }
 
 /**
- * The steps that permit all of this host's flows; null if all are done. Flows that pass now are included, because
- * the advised reload ends what Podman has permitted.
+ * The steps that permit all of this host's flows; null if all are done. Flows that currently pass are included,
+ * because the advised reload of firewalld discards the rules that Podman has added.
  */
 export function rangeSteps(chains: readonly NftChain[], config: FirewallConfig): RangeSteps | null {
   const { families } = config;
@@ -69,7 +70,7 @@ export function rangeSteps(chains: readonly NftChain[], config: FirewallConfig):
   const hasPods = families.some((family) => hasCniBridge(config, family));
   const wanted = [
     ...families.flatMap((family) => containerFlows(config, family)),
-    // Podman permits outbound connections only until a reload, and the CNI plugins never do.
+    // Include outbound connections: Podman permits them only until firewalld reloads, and the CNI plugins never do.
     ...families.flatMap(containerSubnets).map((subnet) => ({ from: subnet, to: null })),
     ...families.flatMap(inboundFlows),
   ];
@@ -87,8 +88,9 @@ export function rangeSteps(chains: readonly NftChain[], config: FirewallConfig):
 }
 
 /**
- * The steps that bind the bridges to a zone; null if none are needed. firewalld 2 applies no policy between two
- * interfaces that no zone lists. In the default zone, its option `forward` would open the bridges to the LAN.
+ * The steps that bind the bridges to a zone of their own; null if none are needed. firewalld 2.0 to 2.3 applies no
+ * policy between two interfaces that no zone lists. The default zone is not used, because its option `forward` would
+ * open the bridges to the LAN.
  */
 function zoneSteps(
   chains: readonly NftChain[],
@@ -129,7 +131,10 @@ function hasCniBridge({ engine }: FirewallConfig, { bridge }: FirewallFamily): b
   return !engine?.networks.some(({ device }) => device === bridge);
 }
 
-/** The flows to this host's containers from other containers. The outbound flows cover the way to peers' former subnets. */
+/**
+ * The flows to this host's containers from other containers. Traffic to peers' former subnets needs no flow here,
+ * because the outbound flows of `rangeSteps` permit it.
+ */
 function containerFlows(config: FirewallConfig, family: FirewallFamily): readonly Flow[] {
   const shared = [family.network, ...formerSubnets(config, family)];
   const named = family.named?.local.map(({ range }) => ({ from: range, to: range })) ?? [];

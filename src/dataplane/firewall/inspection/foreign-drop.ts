@@ -1,7 +1,8 @@
 /**
- * Finds rules of other programs that drop the traffic of this host's containers: rules of firewalld, of an administrator's
- * nftables table, or of the other variant of iptables. Our accepts cannot override them, so they are reported as problems.
- * Only a certain drop is an error, never a rule that is not understood, nor one that peer-drops.ts takes for deliberate.
+ * Finds rules of other programs that drop the traffic of this host's containers: rules of firewalld, of an
+ * administrator's nftables table, or of the other variant of iptables. tsflannel's accept rules cannot override them,
+ * so they are reported as problems. A rule is an error only if it certainly drops the traffic. A rule that is not
+ * understood, or that peer-drops.ts considers deliberate, is never an error.
  */
 
 import { problem } from '../../../api/problems/catalogue.ts';
@@ -122,7 +123,8 @@ function blockedSource(rules: Ruleset, family: FirewallFamily, podBridge?: strin
     const [rule] = blockingRules(rules, FORWARDING_HOOKS, request);
     if (rule !== undefined) return problem('allowed-source-blocked', { rule, range, subnet });
 
-    // Without the modules, tsflannel has no accept in iptables for the replies.
+    // Check the reply too if the kernel lacks the iptables extensions, because tsflannel then has no iptables rule that
+    // accepts replies.
     const reply: Sample = { src: dst, dst: request.src, in: bridge, out: null, state: 'established' };
     const [replyRule] = rules.lacks === 'modules' ? blockingRules(rules, FORWARDING_HOOKS, reply) : [];
     if (replyRule !== undefined)
@@ -132,8 +134,9 @@ function blockedSource(rules: Ruleset, family: FirewallFamily, podBridge?: strin
 }
 
 /**
- * The problem that firewalld rejects packets from the uplink to containers, which needs neither a peer nor a tsflannel
- * bridge. None for Docker while its zone is not in use: firewalld does not start with a policy for a missing zone.
+ * Reports that firewalld rejects packets from the uplink to containers. The check needs neither a peer nor a tsflannel
+ * bridge. For Docker it reports nothing while Docker's zone is not in use, because the fix is a policy for that zone,
+ * and firewalld does not start with a policy for a missing zone.
  */
 export function missingFirewalldPolicy(
   rules: Ruleset,
@@ -219,7 +222,8 @@ function firewalldSteps(
  * host on the LAN.
  */
 function outdatedPolicy(rules: Ruleset, config: FirewallConfig, family: FirewallFamily): readonly Problem[] {
-  // A bridge that is still on a draining subnet is unknown, but the policy treats all bridges alike.
+  // If the bridge is still on a former (draining) subnet, its name is unknown. Assume NETWORK_DEVICE then, because the
+  // policy treats all bridges alike.
   const bridge = family.bridge ?? (family.draining === undefined ? undefined : NETWORK_DEVICE);
   const nftables = firewalldChains(rules);
   if (bridge === undefined || nftables.length === 0) return [];

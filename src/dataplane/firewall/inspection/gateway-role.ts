@@ -15,7 +15,7 @@ import type { HostInterfaces } from './routing-zones.ts';
 
 export interface GatewayFacts extends ClientFacts {
   readonly interfaces: HostInterfaces;
-  /** Whether pods have this host's subnet. */
+  /** Whether pods use this host's subnet. */
   readonly hasPods: boolean;
 }
 
@@ -45,7 +45,8 @@ export function planGateway(facts: GatewayFacts): GatewayPlan {
     family,
   );
 
-  // The cluster's pods are open on purpose, unless the host has the ingress filter.
+  // Pods on the cluster's network are meant to be reachable, so their host gets no gateway filter unless it has the
+  // ingress filter.
   const servesPods =
     facts.hasPods || config.masqueradesPods || (hasKubelet && !hasOwnPodNetwork(facts, cniLinks));
   if (config.flannelRules || (servesPods && !ingress.filterSubnet))
@@ -85,7 +86,8 @@ export function gatewayRole(facts: LinkFacts, family: FirewallFamily): GatewayRo
     return field === 'in' && values.every((name) => !name.endsWith('*') && isOfContainers(name));
   };
   const isForClients = (rule: SourceNat): boolean => {
-    // A runtime also masquerades the virtual machines or the LAN on one of its bridges.
+    // Ignore a container runtime's rule, unless its source lies in a client range: a runtime also masquerades the
+    // virtual machines or the LAN on one of its bridges.
     const isOfRuntime = (rule.runtime !== null || isForBridge(rule, engineBridges)) && !isForAnySender(rule);
     if (isOfRuntime && !namesSourceIn(rule, clientRanges)) return false;
     return !isOnlyForSourcesIn(rule, ownRanges) && !rule.conditions.some(excludesClients);
@@ -93,15 +95,16 @@ export function gatewayRole(facts: LinkFacts, family: FirewallFamily): GatewayRo
   return { cniLinks, clientLinks, clientNat: sourceNat.filter(isForClients) };
 }
 
-/** Recognises rules such as `! -o docker0 -j MASQUERADE`. Docker's own have a source. */
+/** Whether a rule applies to any sender, like `! -o docker0 -j MASQUERADE`. Docker's own rules name a source. */
 function isForAnySender({ conditions }: SourceNat): boolean {
   const leavesBridge = conditions.some(({ field, isNegated }) => field === 'out' && isNegated);
   return leavesBridge && conditions.every(({ isNegated }) => isNegated);
 }
 
 /**
- * Whether the kubelet's pods use another network than this host's subnet. False if they may get that subnet:
- * without a bridge, or once the first one starts.
+ * Whether the kubelet's pods use another network than this host's subnet: the subnet already has a bridge or a
+ * runtime's network, or a CNI bridge has its own range. Otherwise the pods may use the subnet without a bridge, or get
+ * it when the first pod starts.
  */
 function hasOwnPodNetwork({ config, family, interfaces }: GatewayFacts, { certain }: CniLinks): boolean {
   if (family.bridge !== undefined) return true;

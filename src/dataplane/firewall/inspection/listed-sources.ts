@@ -7,8 +7,8 @@ import type { ForeignRule } from '../rules/foreign/foreign-rule.ts';
 type Bounds = readonly [first: Ip, last: Ip];
 
 /**
- * The sources that a rule requires, as one list for each such condition. Negated conditions and named sets
- * are left out.
+ * The source address ranges that a rule matches, as one list for each of its source conditions. Negated conditions
+ * and named sets are left out.
  */
 export const listedSources: (rule: ForeignRule) => readonly (readonly Bounds[])[] = cached(
   ({ conditions }: ForeignRule) =>

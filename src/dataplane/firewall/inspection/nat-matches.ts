@@ -1,7 +1,7 @@
 /**
- * Turns source NAT into matches for the routing filter, which never cover more packets than the rules do. A
- * rule of iptables tests each field once. So where several conditions meet, as those of a jump and of an
- * earlier return do, a value is divided until each part is wholly inside or outside. Pure.
+ * Turns source NAT rules into matches for the routing filter. The matches never cover more packets than the rules do.
+ * An iptables rule can test each field only once. So where several conditions apply to one field, such as those of a
+ * jump and of an earlier return, its range is split until each part wholly meets or wholly fails them. Pure.
  */
 import { cidrBase, cidrLast, cidrLength, cidrOf, parseCidr, toCidr } from '../../../lib/net/cidr.ts';
 import { type Family, ipToBigInt, parseIp } from '../../../lib/net/ip.ts';
@@ -34,8 +34,8 @@ interface Search {
 type Reproducible = Condition & { readonly field: keyof NatMatch; readonly values: readonly string[] };
 
 /**
- * The matches for the packets that the rules translate. Only packets between `lans` meet them. A rule with a
- * condition that cannot be reproduced gets none.
+ * The matches for the packets that the rules translate. The matches are applied only to packets between the
+ * interfaces `lans`. A rule with a condition that cannot be reproduced gets no match.
  */
 export function natMatches(
   rules: readonly SourceNat[],
@@ -64,7 +64,7 @@ function holdsForNewConnections({ field, values, isNegated }: Condition): boolea
   return field === 'state' && !isNegated && values?.includes('new') === true;
 }
 
-/** Whether iptables can express a match: it needs the protocol of a port. */
+/** Whether iptables can express a match. It can test a port only together with the protocol TCP or UDP. */
 function isWritable({ protocol, port }: NatMatch): boolean {
   return port === undefined || (protocol?.isNegated === false && /^(tcp|udp)$/.test(protocol.value));
 }
@@ -114,7 +114,8 @@ function withTest(
 
   const known = match[field];
   const isAddressRange = (field === 'src' || field === 'dst') && test.value.includes('-');
-  // iptables needs a module for a range of addresses, and does not print a test for all values.
+  // Take a field's first test as it is, with two exceptions: an address range, for which iptables needs a module, and
+  // a test that covers all values, which iptables does not print.
   if (known === undefined && !isAddressRange && test.value !== all) {
     search.steps++;
     return [{ ...match, [field]: test }];

@@ -20,8 +20,9 @@ export function firstPacketTo(dst: Ip, port: number | null = null): Omit<Outgoin
 }
 
 /**
- * The drops of a packet, each with an accept for its protocol and for what `scope` names. A drop after routing is left
- * out, because it also hits forwarded packets, and is reported for those.
+ * The rules that drop an outgoing packet, each with the accept rule that would let it out, built from the packet's
+ * protocol and `scope`. Drops in postrouting are left out, because they also hit forwarded packets, and are reported
+ * for forwarded traffic.
  */
 export function outgoingDrops(
   rules: Ruleset,
@@ -32,7 +33,8 @@ export function outgoingDrops(
   const accept: Accept = { ...scope, family: ipFamily(packet.dst), protocol };
   const drops = findDrops(rules, ['output'], { ...packet, in: null });
 
-  // The host's default variant of iptables is read under two names.
+  // List each rule once. The host's default variant of iptables is read twice: as `iptables`, and as
+  // `iptables-legacy` or `iptables-nft`.
   return [...groupBy(drops, ({ rule }) => rule).values()].map(([drop]) => {
     const { rule, place, isCertain } = drop;
     return { rule, place, isCertain, ufw: partOfUfw(drop), accept };

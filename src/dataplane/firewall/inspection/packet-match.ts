@@ -43,7 +43,7 @@ const PROTOCOL_NAMES: Readonly<Record<Packet['protocol'], readonly string[]>> = 
   icmpv6: ['icmpv6', 'ipv6-icmp', '58'],
 };
 
-/** Whether the packet has one value of a field. A field that is missing here may have any value. */
+/** For each field, the test of whether a packet matches a given value. A field without a test may or may not match. */
 const TESTS: Readonly<Partial<Record<Field, (value: string, packet: RoutedPacket) => Match>>> = {
   family: (value, { dst }) => value === `ipv${ipFamily(dst)}`,
   protocol: (value, { protocol }) => namesProtocol(value, protocol),
@@ -120,8 +120,8 @@ function hasState(value: string, { state, originalDst, isMasqueraded }: Packet):
 }
 
 /**
- * Whether the packet has a mark. A test is certain if it needs a bit that is known not to be set, or exactly the
- * bits that are known to be set.
+ * Whether the packet's mark matches `value`, written as `bits/mask`. False if `value` needs a bit that is known not
+ * to be set, true if it tests exactly the bits that are known to be set, and null otherwise.
  */
 function hasMark(value: string, { mark, unsetMark = 0 }: Packet): Match {
   const [bits = 0, mask] = value.split('/').map(Number);

@@ -1,6 +1,6 @@
 /**
- * Follows sample packets between this host's containers and those of its peers through foreign rules, and tells
- * a drop that cuts containers off from one that the administrator means. The agent and `doctor` both use it. Pure.
+ * Traces sample packets between this host's containers and those of its peers through foreign firewall rules, and
+ * distinguishes drops that cut containers off from deliberate drops. The agent and `doctor` both use it. Pure.
  */
 import { problem } from '../../../api/problems/catalogue.ts';
 import { isFirewalldRule } from '../../../api/problems/firewalld.ts';
@@ -14,16 +14,19 @@ import { includesAddress, type Packet } from './packet-match.ts';
 
 /** The hooks that forwarded packets pass. */
 export const FORWARDING_HOOKS: readonly Hook[] = ['prerouting', 'forward', 'postrouting'];
-/** The sample ports, which no rule is expected to name. With two, a rule for one range hides no later drop. */
+/**
+ * The ports of sample packets, which no rule is expected to name. There are two, so that a rule for a port range that
+ * contains one of them does not hide a later drop.
+ */
 const UNNAMED_PORTS: readonly number[] = [9, 49_151];
-/** The most containers of a subnet that are tried as its sample. */
+/** The most container addresses of a subnet that are tried in sample packets. */
 const CONTAINERS_MAX = 8;
 const WARNINGS_MAX = 8;
 
 /** A packet without its protocol. */
 export type Sample = Omit<Packet, 'protocol' | 'port'>;
 
-/** The way from a container of this host to one of a peer. */
+/** The addresses and interfaces of a packet from a container of this host to a container of a peer. */
 export type Crossing = Omit<Sample, 'state'>;
 
 export interface ScopedDrop extends Drop {
@@ -35,9 +38,9 @@ export interface ScopedDrop extends Drop {
 }
 
 /**
- * The drops that a sample ping meets. If there is any, TCP and UDP samples show whether it concerns only
- * pings, and whether it hides a later drop of all protocols. If the ping passes, the result is empty:
- * total-block.ts covers that case.
+ * The drops that a sample ping meets. If there are any, TCP and UDP samples show whether each concerns only pings,
+ * and whether it hides a later drop of all protocols. If the ping passes, the result is empty: total-block.ts covers
+ * that case.
  */
 export function sampleDrops(rules: Ruleset, hooks: readonly Hook[], sample: Sample): readonly ScopedDrop[] {
   const dropsOf = (protocol: Packet['protocol'], port: number | null): readonly Drop[] =>
@@ -143,7 +146,10 @@ export function isSingledOut(drops: readonly ScopedDrop[]): boolean {
   return drops.some(({ scope }) => scope === 'peer');
 }
 
-/** The advisory warnings for deliberate drops. A rule that is a fault for other packets gets none. */
+/**
+ * The advisory warnings for deliberate drops. A rule that also causes a drop with the scope `all` gets no such
+ * warning.
+ */
 export function deliberateDrops(drops: readonly ScopedDrop[]): readonly Problem[] {
   const certain = drops.filter(({ isCertain }) => isCertain);
   return [...groupBy(certain, ({ rule }) => rule)]
@@ -154,9 +160,13 @@ export function deliberateDrops(drops: readonly ScopedDrop[]): readonly Problem[
     );
 }
 
-/** Whether the rule, or a jump that leads to it, has the peer's address without that of this host's container. */
+/**
+ * Whether the rule, or a jump that leads to it, has an address or range that includes the peer's container but not
+ * this host's container.
+ */
 function namesPeer({ rule, path }: Drop, { src: local, dst: remote }: Crossing): boolean {
-  // A zone of firewalld rejects whatever our policy has not accepted, whichever sources lead to it.
+  // For firewalld, ignore the jumps: a zone rejects whatever our policy has not accepted, whichever source addresses
+  // lead to that zone.
   const deciding = isFirewalldRule(rule) ? path.slice(-1) : path;
   const has = (value: string, ip: Ip): boolean => includesAddress(value, [ip]) === true;
   return addressesOf(deciding).some((value) => has(value, remote) && !has(value, local));

@@ -47,7 +47,7 @@ export function podOutboundDrops(
   const generalDrops = certainDrops(rules, { ...request, src: server, in: 'other' });
   const isIntended = ({ rule, place }: Drop): boolean =>
     requestDrops.length > 0 && place.index !== null && !generalDrops.some((drop) => drop.rule === rule);
-  // If a chain drops the requests on purpose, no other chain needs to be opened.
+  // If some drops are intended, report only those: opening the other chains would not help.
   const intended = drops.filter(isIntended);
   return (intended.length > 0 ? intended : drops).map(({ rule, place }) =>
     problem('pod-outbound-blocked', {

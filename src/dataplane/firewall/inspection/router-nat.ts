@@ -1,6 +1,7 @@
 /**
- * Tells a router's source NAT from that of a VPN's start script or of a forwarded port. Only a router means
- * the host to forward between its LANs, and its rule shows that by naming its clients or its exit. Pure.
+ * Distinguishes a router's source NAT rule from one added by a VPN's start script or for a forwarded port. Only a
+ * router's rule implies that the host is meant to forward between its LANs. Such a rule matches on its clients
+ * (source range or input interface) or on its output interface. Pure.
  */
 import { type Condition, type Field, namesInterface } from '../rules/foreign/foreign-rule.ts';
 import type { SourceNat } from '../rules/foreign/source-nat.ts';
@@ -31,7 +32,10 @@ function tellsLansApart({ values, isNegated }: Condition, lans: readonly string[
   return isNegated ? named.length > 0 : named.length < lans.length || lans.length < 2;
 }
 
-/** The rule's conditions, and those that earlier returns add: `oifname != "eth0" return` requires eth0. */
+/**
+ * The rule's conditions, plus those implied by earlier `return` rules: after `oifname != "eth0" return`, the output
+ * interface must be eth0.
+ */
 function requirementsOf({ conditions, exemptions }: SourceNat): readonly Condition[] {
   const simple = exemptions.filter((exemption) => exemption.length === 1).flat();
   return [...conditions, ...simple.map((condition) => ({ ...condition, isNegated: !condition.isNegated }))];

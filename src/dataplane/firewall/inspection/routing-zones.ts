@@ -40,9 +40,12 @@ export interface HostInterfaces {
 /** What a host had while it did not forward. */
 export interface Baseline {
   readonly interfaces: readonly string[];
-  /** The rules of iptables that would otherwise be taken for those of a gateway. */
+  /** The iptables source NAT and FORWARD accept rules of that time, so that they are not mistaken for a gateway's. */
   readonly rules: readonly string[];
-  /** The keys of its source NAT in both dialects. Left out until all of that was read, and by versions up to 1.0. */
+  /**
+   * The `keyOf` of each source NAT rule, in iptables or nftables. Left out until all such rules have been read, and by
+   * versions up to 1.0.
+   */
   readonly sourceNat?: readonly string[];
 }
 
@@ -56,7 +59,10 @@ export function takeBaseline({ links }: HostInterfaces, present: KernelRules): B
   };
 }
 
-/** The baseline of a host on which an earlier version turned forwarding on: its bridges and NAT rules may have come since. */
+/**
+ * The baseline of a host on which an earlier version turned forwarding on. It leaves out bridges and NAT rules, because
+ * they may have been added after that.
+ */
 export function assumedBaseline({ links }: HostInterfaces): Baseline {
   const before = links.filter(
     ({ kind, master, loopback }) => kind !== 'bridge' && master === null && !loopback,
@@ -169,7 +175,7 @@ export function reliesOnForwarding(
   return hasGuest || hasLaterRules(present, baseline);
 }
 
-/** Whether nothing but Docker's bridges is forwarded for, so that a FORWARD policy of DROP cuts off nobody else. */
+/** Whether the host forwards only for Docker's bridges, so that a FORWARD policy of DROP blocks no other traffic. */
 export function servesDockerAlone(
   { guests, lanBridges }: RoutingZones,
   present: KernelRules,
@@ -183,7 +189,10 @@ export function isDockerBridge(name: string): boolean {
   return DOCKER_BRIDGE.test(name);
 }
 
-/** The interfaces of the baseline, all that lead to a LAN, and the bridges that have one of those as a port. */
+/**
+ * The interfaces that count as LANs: those in the baseline, those that attach the host to a LAN, and any bridge that
+ * has such an interface as a port.
+ */
 export function lansOf(links: HostInterfaces['links'], { interfaces }: Baseline): ReadonlySet<string> {
   const before = new Set(interfaces);
   const direct = links.filter(

@@ -7,8 +7,8 @@ const QUOTE_CHARS_MAX = 120;
 const NAMED_TABLES_MAX = 8;
 
 /**
- * Parses nft's `listing` and `saved`, the output of each variant of iptables-save. For `nativeTables`, nft's
- * listing is enough.
+ * Parses the output of `nft list ruleset` (`listing`) and of each variant of iptables-save (`saved`). `nativeTables` do
+ * not count as unreadable when iptables cannot list them, because nft's listing is enough for them.
  */
 export function parseRuleset(
   listing: string,

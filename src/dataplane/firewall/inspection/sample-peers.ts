@@ -11,7 +11,7 @@ const INTERFACE_PEERS_MAX = 32;
 /** A range in a rule. Blocklists mostly have single addresses, which are skipped. */
 const RANGE = /(?<= )[\da-f.:]{2,39}\/(?!32\b|128\b)\d+/g;
 
-/** Each peer's source on the path in use. A peer's direct sources come before that of its tunnel. */
+/** For each peer, the interface and MAC of the path in use. `sources` lists a peer's direct paths before its tunnel. */
 export function sourcesInUse<Source extends PeerSource>(
   sources: readonly Source[],
   { tunnelledNeighbours }: FirewallConfig,

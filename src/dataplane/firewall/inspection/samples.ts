@@ -18,7 +18,10 @@ export function containerIn(subnet: Cidr): Ip {
   return ipAdd(cidrBase(subnet), 2);
 }
 
-/** An address that stands for all pods of a subnet. No pod gets it, so a policy for single pods is not taken for a fault. */
+/**
+ * An address that stands for all pods of a subnet. No pod gets it, so a policy that blocks only individual pods is
+ * not mistaken for a firewall problem.
+ */
 export function anyPodIn(subnet: Cidr): Ip {
   return cidrLast(subnet);
 }

@@ -70,7 +70,7 @@ export function indexRanges<T>(entries: readonly (readonly [Range, T])[]): (rang
   };
 }
 
-/** A binary search for the item from which on `holds` is true; the length if there is none. */
+/** Binary search for the first index from which `holds` is true; the length of `items` if there is none. */
 function firstIndex<T>(items: readonly T[], holds: (item: T) => boolean): number {
   let low = 0;
   let high = items.length;

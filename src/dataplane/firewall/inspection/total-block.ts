@@ -1,7 +1,7 @@
 /**
- * Finds foreign rules that leave no TCP or UDP connection between this host's containers and those of any peer, on any
- * port and in either direction. Pings do not count. One sample packet stands for whole subnets here, so a rule that
- * may admit even one container prevents the report. Pure.
+ * Finds foreign rules that block every TCP and UDP connection between this host's containers and those of all
+ * peers, on all ports and in both directions. Pings do not count. Each sample packet represents whole subnets, so
+ * nothing is reported if a rule may admit even one container. Pure.
  */
 import { groupBy } from '../../../lib/collections/group-by.ts';
 import { type Cidr, cidrBase, cidrLast } from '../../../lib/net/cidr.ts';
@@ -10,7 +10,7 @@ import { type Drop, findDrops, type Ruleset, undecidedRules } from './evaluator.
 import { type Packet, parsePorts } from './packet-match.ts';
 import { FORWARDING_HOOKS, type ScopedDrop } from './peer-drops.ts';
 
-/** The client's port in sample packets, which stands for the ports that Linux gives to clients. */
+/** The client's port in sample packets. It represents Linux's ephemeral ports. */
 const CLIENT_PORT = 49_151;
 const PORT_MAX = 65_535;
 /** The most connections that one search tries. Each costs a few passes over the rules. Beyond it, nothing is reported. */
@@ -72,7 +72,10 @@ export function totalBlock(
   return drops.map((drop) => ({ ...drop, scope: 'all' }));
 }
 
-/** Whether no connection with these sorted peers passes. They are tried as one span, and in halves if that may pass. */
+/**
+ * Whether all connections with these sorted peers are blocked. The peers are tested as one address span, which is
+ * split in half if a connection with it may pass.
+ */
 function blocksPeers(search: Search, peers: readonly Side[]): boolean {
   const [first] = peers;
   if (first === undefined) return false;
@@ -94,8 +97,8 @@ function blocksSpan(search: Search, remote: Span): boolean {
 
 function blocksAllPorts(search: Search, connection: Connection): boolean {
   const blocks = (port: number | null): boolean => blocksPort(search, connection, port);
-  // Two shortcuts before trying each range of ports: an open host passes any single port, and most closed
-  // hosts certainly drop an unspecified port (null).
+  // Two shortcuts avoid trying each port range: on an open host, the first port tried passes, and on most closed
+  // hosts, a packet is dropped whatever its port (null).
   return blocks(PORT_MAX) && (blocks(null) || distinctPorts(search, connection).every(blocks));
 }
 

@@ -69,14 +69,14 @@ export function neededEntry(
   const client = opener ?? provenClient(packet, sockets);
   if (entry !== null) return correction(entry, directionOf(client, packet));
   if (isUnderPolicy) return directionOf(client ?? presumedClient(packet, sockets), packet);
-  // Without a policy, the packets of an entry pass unchecked. So an entry for a server's packet would let a forbidden
-  // connection go on.
+  // Without a policy, packets that have a conntrack entry pass unchecked. So write an entry only for a client's packet:
+  // an entry for a server's packet would let a forbidden connection continue.
   return client !== null && isFromClient(packet, sockets) ? packet : null;
 }
 
 /**
- * The client's direction if the rules have taken the server for the client, so that the entry has to be
- * replaced; otherwise null.
+ * The tuple from client to server that must replace `entry`, if the rules have mistaken the server for the client;
+ * otherwise null.
  */
 function correction(entry: ConntrackEntry, fromClient: Tuple | null): Tuple | null {
   if (fromClient === null || isTranslated(entry)) return null;
@@ -87,8 +87,8 @@ function correction(entry: ConntrackEntry, fromClient: Tuple | null): Tuple | nu
 }
 
 /**
- * Takes the local end of a connection to another host for the client, if it does not listen. Should it be a server
- * after all, then the other host takes its own end for the client, and still drops a forbidden connection.
+ * Presumes that the local end of a connection to another host is the client, if that end does not listen. If it is a
+ * server after all, the other host presumes that its own end is the client, and still drops a forbidden connection.
  */
 function presumedClient(packet: Tuple, sockets: SocketsByAddress): Side | null {
   const sender = senderState(packet, sockets);

@@ -12,7 +12,7 @@ import type { SocketsByAddress } from './client-evidence.ts';
 
 type Engine = Pick<EngineWatcher, 'firstRead' | 'containers' | 'client'>;
 
-/** How long one read waits for Docker in all. The containers that it has not described by then stay unseen. */
+/** The total time that one read waits for Docker. Containers whose pid is still unknown by then are skipped. */
 const ENGINE_WAIT_MS = 2_000;
 
 export class LocalSockets {
@@ -72,7 +72,10 @@ interface Owner {
   readonly addresses: readonly Ip[];
 }
 
-/** The pid of a container that the agent has not inspected, such as one of a confined project. Undefined if Docker fails. */
+/**
+ * The pid of a container that the agent has not inspected, such as one in a Compose project with restricted egress.
+ * Undefined if Docker fails.
+ */
 async function inspectPid(
   { client }: Engine,
   { id }: EngineContainer,

@@ -26,7 +26,10 @@ export interface FirewallFamily {
   readonly base: Ip;
   /** The public addresses of all members that have a lease. Those of the other family are ignored. */
   readonly memberIps: readonly Ip[];
-  /** The members whose own programs send to containers from these addresses, sorted. Left out if there are none. */
+  /**
+   * The on-link addresses from which peers' host processes send to containers over a direct path, sorted. Left out if
+   * there are none.
+   */
   readonly directSenders?: readonly Ip[];
   /** The public addresses of peers behind NAT, sorted. Non-members may share them, so they may only send to the tunnel. */
   readonly natAddresses?: readonly Ip[];
@@ -79,7 +82,7 @@ export interface FirewallNetwork extends Omit<Restrictions, 'allowFrom'> {
   /** This host's part of the range. */
   readonly slice: Cidr;
   readonly internal: boolean;
-  /** Whether this host's programs reach other hosts' slices. Left out if no host has ever had such access. */
+  /** Whether this host's own processes may reach other hosts' slices. Left out if no host has ever had such access. */
   readonly hostAccess?: boolean;
 }
 
@@ -197,9 +200,12 @@ export interface FirewallEngine {
   }[];
 }
 
-/** What differs between the configurations of flannel. */
+/** The choices in flannel's firewall rules that depend on the network configuration. */
 export interface FlannelRules {
-  /** Whether any sender may use the VXLAN port. Where flannel has no such device, that of the fallback stays closed. */
+  /**
+   * Whether any sender may use the VXLAN port. True only with the `vxlan` backend: with another backend, the port of
+   * tsflannel's fallback tunnel stays closed to non-members.
+   */
   readonly opensTunnel: boolean;
   readonly acceptsInIptables: boolean;
 }
@@ -227,7 +233,7 @@ export interface FirewallConfig {
   readonly counted: readonly Cidr[];
   /** Whether hosts probe their paths, so that each reply has to leave by the path on which its probe arrived. */
   readonly hasProbes: boolean;
-  /** Whether the agent listens for agent probes. */
+  /** Whether the agent listens for agent probes: UDP probes that verify a path where pings are dropped. */
   readonly hasAgentProbes?: boolean;
   /** The Docker engine of this host; null while none has responded. */
   readonly engine: FirewallEngine | null;

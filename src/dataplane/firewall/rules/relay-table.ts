@@ -21,8 +21,9 @@ export const RELAY_TABLE = 'tsflannel-relay';
 export const RELAYED_SET = 'tsf-relayed';
 
 /**
- * The conntrack zone of relayed packets. A packet that arrives before the rules exist leaves an entry without NAT, which
- * WireGuard would keep alive for ever; and an entry with NAT would outlive the rules. Neither matches across zones.
+ * The conntrack zone of relayed packets. Without a separate zone, a packet that arrives before the rules exist would
+ * leave an entry without NAT, which WireGuard would keep alive for ever; and an entry with NAT would still apply
+ * after the rules are removed.
  */
 const ZONE = 6473;
 
@@ -57,7 +58,7 @@ export function relayTables(family: FirewallFamily): readonly Table[] {
   const chains = [
     // Runs after the main table has checked the source, and before connection tracking.
     baseChain('tsf-prerouting', PREROUTING.relayZone, [
-      // A forwarded packet is not WireGuard's, whatever source it claims.
+      // Drop forwarded packets for a relay: whatever source they claim, they are not from this host's WireGuard.
       `${toRelay} drop`,
       ...ifOffered(
         `${toThisRelay} udp dport @tsf-indirect drop`,
@@ -69,7 +70,8 @@ export function relayTables(family: FirewallFamily): readonly Table[] {
       `${toRelay} ${ip} saddr set ${base}`,
       ...ifOffered(`${toRelay} ${WIREGUARD_DATA} update @tsf-indirect { udp dport }`),
     ]),
-    // Masquerading may give any packet the base address and WireGuard's port.
+    // Drop masqueraded packets for a relay, because masquerading may give any packet the base address and WireGuard's
+    // port as its source.
     baseChain('tsf-masqueraded', POSTROUTING.masqueraded, [`${toRelay} ct status snat drop`]),
   ];
   if (!isOffered) return [{ family: ip, sets, chains }];

@@ -56,8 +56,9 @@ export function routingTable(f: Family, zones: RoutingZones, checked: FirewallCo
 const NFT_NAMES = { exact: nftName, prefix: (start: string): string => `"${start}*"` };
 
 /**
- * The names that match Docker's present and later bridges. A Docker that is installed while no agent runs
- * finds forwarding on, and so sets no policy. Named networks are left to their own table.
+ * The interface patterns that match Docker's present and future bridges. Future bridges matter because a Docker that
+ * is installed while no agent runs finds forwarding on, and so does not set the FORWARD policy to DROP. Named
+ * networks are left to their own table.
  */
 function dockerBridges({ dockerBridges: bridges, lans, guests }: RoutingZones): readonly string[] {
   if (bridges === null) return [];
@@ -82,7 +83,7 @@ function clusterMatches(f: Family, config: FirewallConfig): readonly string[] {
   const senders = [...subnets, ...(family.allowedSources ?? [])];
   const parts = [family.network, ...formerSubnets(config, family)];
   return [
-    // The ingress filter has dropped the connections of external hosts.
+    // Any source is accepted here, because the ingress filter has already dropped the connections of external hosts.
     ...subnets.map((subnet) => `${ip} daddr ${subnet}`),
     ...senders.flatMap((from) => parts.map((to) => `${ip} saddr ${from} ${ip} daddr ${to}`)),
   ];

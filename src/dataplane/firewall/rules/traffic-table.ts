@@ -33,8 +33,8 @@ import { type FirewallConfig, type FirewallFamily, familyOf } from './config.ts'
 import { type PeerCounter, slotCounters } from './networks/isolation-sets.ts';
 
 /**
- * The table of the counters, in family ip or ip6. They need their own, because the main table is replaced whole when a
- * rule changes, and the counts would be lost.
+ * The table of the counters, in family ip or ip6. They need a separate table, because the main table is replaced
+ * whole when a rule changes, and the counts would be lost.
  */
 export const TRAFFIC_TABLE = 'tsflannel-traffic';
 
@@ -42,7 +42,9 @@ export const TRAFFIC_TABLE = 'tsflannel-traffic';
 const BUSY_SUBNETS_MAX = 8_192;
 /** A counter expires this long after its last packet. By then the agent no longer treats the peer as busy. */
 const COUNTER_TIMEOUT = 'timeout 15s';
-/** How long the packets that follow a counted one are not counted. The agent reads the counters no more often. */
+/**
+ * How long counting pauses for a peer after a counted packet. The agent reads the counters at most once in that time.
+ */
 const PAUSE_TIMEOUT = 'timeout 1s';
 const COUNTING_CHAIN = 'tsf-count';
 
@@ -98,8 +100,8 @@ export function peerCounters(
 }
 
 /**
- * Matches a destination outside the subnet. For a /24, nft would load three bytes, which the kernel does in two
- * function calls; it loads and masks four inline.
+ * Matches a destination outside the subnet. An IPv4 /24 uses an explicit mask, because the kernel loads and masks
+ * four bytes inline. For the prefix form nft would load three bytes, which takes the kernel two function calls.
  */
 function notTo(subnet: Cidr): string {
   const family = cidrFamily(subnet);

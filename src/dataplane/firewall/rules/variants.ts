@@ -1,4 +1,4 @@
-/** The configuration without one of its features, for a host that refuses the rules of that feature. Pure. */
+/** Fallback firewall configurations, each without one feature, for a host that rejects that feature's rules. Pure. */
 
 import { isDeepStrictEqual } from 'node:util';
 import { type Cidr, cidrBase, cidrSize } from '../../../lib/net/cidr.ts';
@@ -10,7 +10,7 @@ export interface Variant {
   readonly effect?: string;
 }
 
-/** The whole configuration, then one without each feature that it has and that a table can do without. */
+/** The whole configuration, followed by one variant for each optional feature in use, which lacks that feature. */
 export function variantsOf(config: FirewallConfig): readonly [Variant, ...Variant[]] {
   const without = (feature: string, reduced: FirewallConfig): readonly Variant[] =>
     isDeepStrictEqual(reduced, config)
@@ -37,7 +37,7 @@ export function variantsOf(config: FirewallConfig): readonly [Variant, ...Varian
       'agent probes (kernel module nft_log), so paths cannot be verified where pings are dropped',
       config.hasAgentProbes ? { ...config, hasAgentProbes: false } : config,
     ),
-    // Their rules look up routes after prerouting, which older kernels refuse.
+    // The rules for foreign bridges look up routes after prerouting, which older kernels reject.
     ...without(
       "other programs' bridges, so virtual machines on them cannot use the cluster's addresses or VXLAN port",
       { ...config, foreignBridges: [] },

@@ -44,7 +44,7 @@ export function isContainerBridge({ families, engine }: FirewallConfig, name: st
 export interface Exemption {
   readonly sets: readonly NamedSet[];
   readonly chains: readonly Chain[];
-  /** The rules for prerouting, in front of the checks that are put off. */
+  /** The rules for prerouting. They go before the source checks, which packets from foreign bridges skip there. */
   readonly prerouting: readonly string[];
   /** The rules for the start of the chains at input and forward. */
   readonly routed: readonly string[];
@@ -55,8 +55,9 @@ export interface Exemption {
 }
 
 /**
- * The parts of a table that let bridged frames pass. `checks` are the rules for `sources` that are put off
- * until after routing; their accepts become returns. The table needs the set `tsf-members`.
+ * The parts of a table that let bridged frames pass. `checks` are the rules that validate source addresses in
+ * `sources`. For foreign bridges they run after routing, with each `accept` changed to `return`. The table needs the
+ * set `tsf-members`.
  */
 export function exemptBridged(
   { foreignBridges = [] }: FirewallConfig,

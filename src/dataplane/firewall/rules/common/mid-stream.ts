@@ -1,13 +1,14 @@
 /**
  * The rules that keep a forbidden TCP connection from going on after a flush of the firewall. Pure.
  *
- * If conntrack has missed the start of a connection, it picks the connection up mid-stream, and takes the sender of the next
- * packet for the client. If that is the server, the true client's packets would pass as replies. So where only one side may
- * connect, that side's packet starts an entry only if it has a client's usual ports, or goes to a port to which its sender
- * has sent a SYN. Either way the packet is recorded, and the agent checks the decision against the sockets
+ * If conntrack has missed the start of a connection, it picks the connection up mid-stream, and takes the sender of
+ * the next packet for the client. If that is the server, the true client's packets would pass as replies. So where
+ * only one side may connect, a mid-stream packet from that side creates a conntrack entry only if it has a client's
+ * usual ports (from an ephemeral port to a lower one), or goes to a port to which its sender has sent a SYN. Accepted
+ * or not, the packet is recorded, and the agent checks the decision against the sockets
  * (mid-stream/mid-stream-keeper.ts).
  *
- * The base chains have the type nat, which sees only the first packet of an entry, and so costs all others nothing.
+ * The base chains have the type nat, so they see only the first packet of an entry and cost later packets nothing.
  */
 import type { Cidr } from '../../../../lib/net/cidr.ts';
 import type { Family } from '../../../../lib/net/ip.ts';
@@ -74,7 +75,7 @@ export function clientCheck(family: Family): Pick<Table, 'sets' | 'chains'> {
     expiringSet(MID_STREAM_SET, `${synType} . inet_service`, RECORDS_MAX, ...midStreamExpiry),
   ];
   const chain = regularChain(CHECK_CHAIN, [
-    // The update of a full set ends its rule, so the verdicts have rules of their own.
+    // The verdicts have rules of their own, because updating a full set fails and skips the rest of its rule.
     `tcp flags syn update @${SYN_SET} { ${synKey} }`,
     'tcp flags syn accept',
     recordMidStream(family),

@@ -1,4 +1,7 @@
-/** The parts that refuse or retry a new connection, for the tables that choose among several servers. Pure. */
+/**
+ * The nftables chains and sets that refuse or retry a new connection, for the tables that choose among several servers.
+ * Pure.
+ */
 import { type Chain, type NamedSet, regularChain } from '../../../../linux/firewall/nft/nft-description.ts';
 import { expiringSet, IPV4_TCP } from '../../../../linux/firewall/nft/nft-text.ts';
 
@@ -11,7 +14,10 @@ export const REFUSE_CHAIN: Chain = regularChain('tsf-refuse', [
   'reject',
 ]);
 
-/** How long a server's resets to a new connection are dropped. Linux repeats a SYN after one and after three seconds at the latest. */
+/**
+ * How long a server's resets to a new connection are dropped. Linux retransmits a SYN after one second, and again by
+ * the third second.
+ */
 const RETRY_TIME = '2s500ms';
 const RETRIES_MAX = 65_536;
 /** A client's address and port. */

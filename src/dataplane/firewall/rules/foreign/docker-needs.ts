@@ -100,7 +100,7 @@ function isRawWorthwhile(engine: FirewallEngine, family: FirewallFamily, tables:
 
 /** Whether Docker writes a drop into `raw` for each container of a protected network. */
 export function dropsDirectAccess(engine: FirewallEngine | null, { filter }: IptablesTables): boolean {
-  // This chain came with version 28 too.
+  // If Docker is not responding, infer its version from DOCKER-FORWARD, which was also added in version 28.
   if (engine === null) return filter.has('DOCKER-FORWARD');
   return majorOf(engine) >= RAW_DROP_MAJOR && hasDockerRules(filter);
 }
@@ -112,9 +112,9 @@ export function bridgesLeftOpen({ tables, docker, opened }: KernelRules): readon
 }
 
 /**
- * All of Docker's bridges, if it uses the nftables backend with an accept mark, as we advise. We also advise
- * `allow-direct-routing`, which lets any host reach published ports at a container's own address, even ports that are
- * published on 127.0.0.1.
+ * The bridges that are assumed to be open to direct routing: Docker's bridges, if it uses the nftables backend with
+ * an accept mark. We advise that mark together with `allow-direct-routing`, which lets any host reach published ports
+ * at a container's own address, even ports that are published on 127.0.0.1.
  */
 function directlyRouted(docker: DockerBridges | null): readonly string[] {
   // The bridges of named networks have rules of their own.

@@ -46,7 +46,7 @@ export function parseIptablesBranches(text: string): readonly ForeignRule[] {
 
   const outer = parseOptions(`${options}${target}`);
   return parseNftRule(native.slice(1, -1).replace(/\\(.)/g, '$1')).map(({ conditions, action }) => ({
-    // A table of iptables has one family.
+    // Leave out conditions on the address family, because an iptables table has only one.
     conditions: [...outer.conditions, ...conditions.filter(({ field }) => field !== 'family')],
     action: action.kind === 'continue' ? outer.action : action,
     text,
@@ -68,7 +68,7 @@ function parseOptions(text: string): ForeignRule {
       const [, destination] = /.* --to-destination (\S+)/y.exec(text) ?? [];
       return { conditions, action: targetAction(argument, destination), text };
     }
-    // Other modules test nothing by themselves: their options, which follow, decide.
+    // `rpfilter` and `socket` are conditions even without options. Other modules test only what their options say.
     if (option === '-m' && (argument === 'rpfilter' || argument === 'socket')) conditions.push(UNKNOWN);
     if (option === '-m') module = argument;
     else if (option !== '-A' && option !== '--comment')

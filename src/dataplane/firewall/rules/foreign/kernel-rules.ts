@@ -41,11 +41,11 @@ export interface VariantTables {
   readonly nativeTables?: readonly string[];
   /** The tables to which nft has added base chains, which iptables does not list. */
   readonly withNativeHooks?: readonly string[];
-  /** What this host lacks of iptables; left out if nothing. */
+  /** Why this host cannot use iptables; left out if it can. */
   readonly lacks?: IptablesLack;
 }
 
-/** Whether flannel's masquerade can be a chain of iptables. */
+/** Whether iptables can hold flannel's masquerade chain on this host. */
 export function canMasquerade({
   lacks,
   nativeTables,

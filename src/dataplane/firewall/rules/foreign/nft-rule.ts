@@ -180,7 +180,7 @@ function parseValues(
   const isPlain = /^(|==|!=|!)$/.test(operator) && !/^@| [.&|^/] /.test(operand);
   if (!isPlain) return null;
   if (mask !== undefined) return key.endsWith(' mark') ? [`${operand}/${mask}`] : null;
-  // These forms compare all flags at once, and do not test whether one of them is set.
+  // Treat the two forms below as unknown: they compare the whole bitmask, instead of testing for any one flag.
   const isSet = operand.startsWith('{');
   if (key === 'ct status' && (isSet || operator.endsWith('='))) return null;
   if (key === 'ct state' && !isSet && operator.endsWith('=') && operand.includes(',')) return null;

@@ -8,7 +8,7 @@ export interface SourceNat extends ForeignRule {
   readonly chain: string;
   /** The conditions of each earlier return or accept, whose packets do not get to this rule. */
   readonly exemptions: readonly (readonly Condition[])[];
-  /** The listing that has the rule. For the agent, `iptables` is the variant with its own rules. */
+  /** Where the rule was found. In the agent, `iptables` is the variant (legacy or nft) that holds the agent's rules. */
   readonly origin: 'iptables' | 'other-variant' | 'nft';
   /** The container runtime that has written the rule; null for any other program. */
   readonly runtime: NatRuntime | null;
@@ -21,7 +21,7 @@ export interface HostSourceNat {
   readonly isComplete: boolean;
 }
 
-/** Whether a rule is for what leaves one of these bridges, as Docker writes it: `! -o BRIDGE`. */
+/** Whether a rule has the condition `! -o BRIDGE` for one of these bridges, as Docker's masquerade rules do. */
 export function isForBridge({ conditions }: ForeignRule, bridges: readonly string[]): boolean {
   return conditions.some(
     ({ field, values, isNegated }) =>
@@ -29,7 +29,10 @@ export function isForBridge({ conditions }: ForeignRule, bridges: readonly strin
   );
 }
 
-/** Whether a rule is in POSTROUTING of iptables itself, and has only such conditions as `src` or `!dst`. */
+/**
+ * Whether a rule is source NAT directly in POSTROUTING, with origin `iptables`, and has only the kinds of condition
+ * listed in `forms`, such as `src` or `!dst`.
+ */
 export function isPlainRule(
   { origin, chain, action, conditions }: SourceNat,
   forms: readonly string[],

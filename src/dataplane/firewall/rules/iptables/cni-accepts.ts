@@ -1,7 +1,8 @@
 /**
- * Opens a CNI bridge where the policy of FORWARD is DROP, as Docker and ufw leave it. Docker adds accept rules for its own
- * bridges; the CNI plugins add none. These rules pass the pods' outbound connections, the replies, and destination NAT to
- * pods on any host. They go into the chain that FORWARD jumps to last, so they override the policy and no rule. Pure.
+ * The accept rules that a CNI bridge needs if the policy of FORWARD is DROP, as Docker and ufw set it. Docker adds such
+ * rules for its own bridges; the CNI plugins add none. These rules pass the pods' outbound connections, the replies,
+ * and destination NAT to pods on any host. They go into the chain that FORWARD jumps to last, so they override only the
+ * policy, never another rule. Pure.
  */
 import { type Cidr, cidrCovers } from '../../../../lib/net/cidr.ts';
 import { iptablesName } from '../../../../linux/firewall/interface-names.ts';
@@ -46,7 +47,8 @@ function rulesOfBridge(bridge: string, range: Cidr, closed: readonly string[]): 
   const fromPods = `-s ${range} -i ${bridge}`;
   return [
     `${toPods} -m conntrack --ctstate RELATED,ESTABLISHED --ctorigsrc ${range} -j ACCEPT`,
-    // Not RETURN, which would skip the routing filter if the policy changes while no agent runs.
+    // Drop the pods' packets to closed bridges explicitly. RETURN would leave them to FORWARD's policy and skip the
+    // routing filter, so they would pass if that policy changed while no agent runs.
     ...closed.map((other) => `${fromPods} -o ${other} -j DROP`),
     `${fromPods} -j ACCEPT`,
   ];

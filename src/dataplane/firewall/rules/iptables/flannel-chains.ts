@@ -1,6 +1,7 @@
 /**
- * flanneld's two iptables chains, which the agent maintains with `--flannel-rules`. They keep their names, comments and places,
- * so a takeover changes no rule, the administrator's earlier rules still win, and a returning flanneld finds its own. Pure.
+ * flanneld's two iptables chains, which the agent maintains with `--flannel-rules`. They keep their names, comments
+ * and positions, so a takeover changes no rule, the administrator's earlier rules still win, and a returning
+ * flanneld finds its own rules. Pure.
  */
 import { isDeepStrictEqual } from 'node:util';
 import {
@@ -27,13 +28,16 @@ const FORWARD = {
 } as const;
 export const FLANNEL_CHAINS = [MASQUERADE, FORWARD] as const;
 
-/** Matches a masquerade, and the jumps to the chains of flannel, kube-proxy and the CNI plugins. */
+/**
+ * Matches the rules that do not count as an administrator's exemption from masquerading: MASQUERADE itself, and
+ * jumps to the chains of flannel, kube-proxy and the CNI plugins.
+ */
 const NO_EXEMPTION = / -j (MASQUERADE|FLANNEL-|KUBE-|CNI-)/;
 
 type Place = (typeof FLANNEL_CHAINS)[number];
 type Rule = readonly [match: string, target: string];
 
-/** The input for iptables-restore, for the chains that this host can have; empty if they are right. */
+/** The iptables-restore input that repairs the chains which this host supports; empty if they need no repair. */
 export function repairFlannelChains(
   tables: Pick<VariantTables, 'nat' | 'filter' | 'lacks' | 'nativeTables'>,
   config: FirewallConfig,
@@ -49,9 +53,9 @@ export function repairFlannelChains(
 
 /**
  * Whether flannel's nftables tables have to stay until the next boot. They masquerade even traffic that the
- * administrator's iptables rules exempt, so removing them changes source addresses. That is accepted when
- * taking over from flannel, but not when upgrading tsflannel, which shows in the iptables chain being already
- * in place.
+ * administrator's iptables rules exempt, so removing them changes source addresses. That change is acceptable in a
+ * takeover from flannel, but not in an upgrade of tsflannel. An upgrade is recognised by the iptables masquerade
+ * chain being in place already.
  */
 export function needsFlannelTables(natAtStart: ChainTable, config: FirewallConfig): boolean {
   const inChain = rulesOf(natAtStart, MASQUERADE.chain);
@@ -77,12 +81,13 @@ function masqueradeRules({ randomFully }: FirewallConfig, family: FirewallFamily
   const bit = `0x${KUBE_PROXY_MASQUERADE.value.toString(16)}`;
   const masquerade = randomFully ? 'MASQUERADE --random-fully' : 'MASQUERADE';
   return [
-    // The source stays for kube-proxy to translate, between pods, and on the way to this node's pods.
+    // Do not masquerade packets that kube-proxy will masquerade, traffic between pods, or traffic to this node's
+    // pods.
     [`-m mark --mark ${bit}/${bit}`, 'RETURN'],
     [`-s ${subnet} -d ${network}`, 'RETURN'],
     [`-s ${network} -d ${subnet}`, 'RETURN'],
     [`! -s ${network} -d ${subnet}`, 'RETURN'],
-    // The rest leaves the pod network, or enters it for a pod of another node.
+    // Masquerade traffic that leaves the pod network, or enters it for a pod of another node.
     [`-s ${network} ! -d ${MULTICAST[familyOf(family)]}`, masquerade],
     [`! -s ${network} -d ${network}`, masquerade],
   ];
@@ -102,7 +107,8 @@ function repairChain(
   const present = rulesOf(found, chain).filter((rule) => rule.includes(label));
   const hasJump = rulesOf(found, parent).some((rule) => rule.endsWith(` -j ${chain}`));
   const lines: string[] = [];
-  // Unlike a declaration, -N cannot flush a chain that has appeared since the table was read.
+  // Create the chain with -N: a `:CHAIN` declaration would flush a chain that has appeared since the table was
+  // read.
   if (wanted.length > 0 && !found.has(chain)) lines.push(`-N ${chain}`);
   if (!isDeepStrictEqual(present, wanted))
     lines.push(...present.map((rule) => rule.replace(/^-A/, '-D')), ...wanted);

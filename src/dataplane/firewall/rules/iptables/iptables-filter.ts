@@ -144,7 +144,7 @@ function directConnections(
       // The ICMP errors of routers.
       `-d ${subnet} -m conntrack --ctstate RELATED --ctorigdst ${network} -j ACCEPT`,
     ]),
-    // The first rule has no state: a host that passes packets on to a peer may never see the replies.
+    // The inbound rule ignores the conntrack state: a host that forwards packets to a peer may never see the replies.
     ...allowedSources.flatMap((source) =>
       [network, ...former].flatMap((part) => [
         `-s ${source} -d ${part} -j ACCEPT`,
@@ -161,8 +161,8 @@ function directConnections(
 }
 
 /**
- * Accepts the packets that the isolation table has checked and marked. The mark alone proves nothing, because another
- * program's may contain the same bit.
+ * Accepts the packets of named networks that the isolation table has checked and marked. The rules do not rely on the
+ * mark alone, because another program's mark may contain the same bit.
  */
 function namedNetworks({ named }: FirewallFamily): readonly string[] {
   const ranges = mergeCidrs(named?.local.map(({ range }) => range) ?? []);
@@ -225,7 +225,10 @@ export function repair(
   ];
 }
 
-/** Undoes a policy of DROP that is ours. The routing filter takes over in the same transaction. */
+/**
+ * Lines that reset the policy of FORWARD to ACCEPT if tsflannel has set it to DROP. The routing filter takes over in
+ * the same transaction.
+ */
 function restorePolicy(table: ChainTable, { forwardPolicyAccept }: FilterFound): readonly string[] {
   return forwardPolicyAccept && dropsByPolicy(table) ? ['-P FORWARD ACCEPT'] : [];
 }
@@ -266,8 +269,8 @@ function userJumpAt(table: ChainTable, index: number): readonly string[] {
 }
 
 /**
- * What keeps restricting the forwarding that we turned on, after our other rules are removed: the routing filter, or the
- * policy of DROP that Docker would have set. Null if forwarding is off again, or was not our doing.
+ * The restriction on IP forwarding that stays after our other rules are removed: the routing filter, or the policy of
+ * DROP that Docker would have set. Null if forwarding is off again, or if tsflannel did not turn it on.
  */
 export type Restriction = RoutingRules | 'policy' | null;
 
@@ -295,7 +298,7 @@ export function restoreFound(
   return lines;
 }
 
-/** The record of the original state after `restoreFound`. */
+/** The `FilterFound` to keep after `restoreFound` has run. It records whether tsflannel has left a policy of DROP. */
 export function foundAfterRemoval(
   table: ChainTable,
   found: FilterFound,

@@ -39,7 +39,7 @@ const DOCKER_DROP = /^-A \S+ -d (\S+) ! -i \S+ (?:-p .*)?-j DROP$/;
 const DOCKER_ACCEPT = /^-A \S+ -d (\S+) -i \S+ (?:-p .*)?-j ACCEPT$/;
 /** The bridges whose containers may have addresses outside the container network, as patterns. */
 const LOCAL_BRIDGES: readonly string[] = ['docker0', 'br-*', NETWORK_DEVICE, `${BRIDGE_PREFIX}*`];
-/** The fewest of Docker's rules for which the tunnel shortcut saves a packet more than it costs. */
+/** The fewest Docker rules that the tunnel shortcut must skip to save more time than it costs. */
 const TUNNEL_SHORTCUT_RULES_MIN = 5;
 
 /**
@@ -52,10 +52,7 @@ export interface RawRules {
   /** The addresses for which PREROUTING begins with a jump to our chain. The host's own packets are spared the jump. */
   readonly destinations: readonly Cidr[];
   readonly rules: readonly string[];
-  /**
-   * The shortcut past Docker's rules; null on a host where Docker may write drops for other addresses of the
-   * network than this host's.
-   */
+  /** The shortcut past Docker's rules; null if Docker may add drop rules for other hosts' container addresses. */
   readonly shortcut: Shortcut | null;
 }
 
@@ -68,7 +65,7 @@ interface Shortcut {
   readonly tunnelEndpoint: TunnelEndpoint | null;
 }
 
-/** The rules that accept packets to this host's containers, and those that take the shortcut. */
+/** The rules that accept packets for this host's containers, and packets that take the shortcut. */
 export function rawRules(
   config: FirewallConfig,
   family: FirewallFamily,
@@ -124,7 +121,10 @@ function hasRemoteAddresses(range: Cidr, { network, subnets }: Shortcut): boolea
   return cidrsOverlap(range, network) && !subnets.some((subnet) => cidrCovers(subnet, range));
 }
 
-/** Lines between `*raw` and `COMMIT` that bring the table to these rules; none when all is well. Null removes our chain. */
+/**
+ * The iptables-restore lines, between `*raw` and `COMMIT`, that bring the table to `wanted`; empty if it already
+ * matches. If `wanted` is null, they remove our chain and its jumps.
+ */
 export function repairRaw(table: ChainTable, wanted: RawRules | null): readonly string[] {
   const present = rulesOf(table, PREROUTING);
   const deletions = present.filter(isOurJump).map((jump) => jump.replace('-A', '-D'));
@@ -164,8 +164,8 @@ function withOurJumps(table: ChainTable, { destinations, shortcut }: RawRules): 
 }
 
 /**
- * The jump that spares the tunnel's outer packets the `skipped` rules, if it is safe and saves time. Once `present`, it stays
- * until the last of those rules goes, so that a container that keeps restarting causes no writes.
+ * The jump that lets the tunnel's outer packets bypass the `skipped` rules, if that is safe and saves time. Once
+ * installed, it stays until the last of those rules goes, so that a container that keeps restarting causes no writes.
  */
 function tunnelShortcut(
   { tunnelEndpoint, local }: Shortcut,
@@ -176,7 +176,7 @@ function tunnelShortcut(
   const host = hostCidr(tunnelEndpoint.ip);
   const jump = `-A ${PREROUTING} -d ${host} -p udp -m udp --dport ${tunnelEndpoint.port} -j ${RAW_CHAIN}`;
 
-  // An administrator's drop for the host's own address can look like one of Docker's.
+  // No jump if a skipped rule drops packets for the host's address: an administrator's rule can look like Docker's.
   const filtered = [local, ...skipped.flatMap((rule) => destinationIn(DOCKER_DROP, rule) ?? [])];
   if (filtered.some((range) => cidrsOverlap(range, host))) return [];
 

@@ -25,7 +25,7 @@ export function repairTransit(table: ChainTable, transit: FirewallTransit | unde
     return [...withdraw(table, 'FORWARD', FORWARD_CHAIN), ...withdraw(table, 'INPUT', INPUT_CHAIN)];
   const { device, range, port, local, peers } = transit;
   const forwarded = [`-d ${range} -o ${device} -j ACCEPT`, `-s ${range} -i ${device} -j ACCEPT`];
-  // The accepts grow with the cluster, so the host's other packets return before them.
+  // There is one ACCEPT rule per peer, so unrelated packets return first instead of traversing them all.
   const outer = [
     '! -p udp -j RETURN',
     `-p udp -m udp ! --dport ${port} -j RETURN`,

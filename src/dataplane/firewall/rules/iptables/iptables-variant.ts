@@ -5,7 +5,10 @@ import { hasDockerRules } from './iptables-filter.ts';
 /** The chain that the kubelet creates with its node's default variant. */
 export const KUBELET_CHAIN = 'KUBE-KUBELET-CANARY';
 
-/** The first variant whose `filter` table has Docker's chains, or else the kubelet's, or else the first variant. */
+/**
+ * The iptables variant that the host uses: the first whose `filter` table has Docker's chains, or else the first
+ * with the kubelet's chain, or else the first of all.
+ */
 export function usedVariant<T>(variants: readonly T[], filterOf: (variant: T) => ChainTable): T | undefined {
   return (
     variants.find((variant) => hasDockerRules(filterOf(variant))) ??

@@ -21,7 +21,7 @@ export const DETOUR_CHAIN = 'TSFLANNEL-PODS-USER';
 /** The iptables chain that Docker reserves for the rules of other programs, and runs before its own rules. */
 export const DOCKER_USER = 'DOCKER-USER';
 
-/** The jumps to tsflannel's chains that need not precede the pods' accepts. */
+/** Matches the jumps to those of tsflannel's chains that need not run before POD_CHAIN. */
 const OWN_JUMP = / -[jg] TSFLANNEL-(PODS|PODS-USER|PORTS|ROUTING)$/;
 const LOGGING = / -j (NF|U)?LOG( |$)/;
 /** How many levels of foreign chains are searched for a final drop. */
@@ -43,7 +43,7 @@ interface Place {
   readonly index: number;
 }
 
-/** The iptables-restore lines that fill the chain and put its jump in place; null removes the chain. */
+/** The iptables-restore lines that fill POD_CHAIN and put its jump in place, or remove both if `pods` is null. */
 export function repairPodChain(table: ChainTable, pods: PodChain | null): readonly string[] {
   if (pods === null && !table.has(POD_CHAIN)) return [];
   const jumps = [...table.keys()].flatMap((chain) => jumpsTo(table, chain, POD_CHAIN));
@@ -94,7 +94,7 @@ export function takesAccepts(table: ChainTable, chain: string): boolean {
  */
 function indexAfterFilters(table: ChainTable, rules: readonly ForeignRule[]): number {
   const lastDrop = rules.findLastIndex((rule) => leadsTo(table, rule, mayDrop));
-  // Logging after the last drop, as in ufw, records packets as blocked. Accepted packets must not get there.
+  // Stay ahead of logging that follows the last drop, as in ufw: it would log accepted packets as blocked.
   const logging = rules.findLastIndex((rule, index) => index > lastDrop && leadsTo(table, rule, isLogging));
   const candidates = logging < 0 ? rules : rules.slice(0, logging);
   return (
@@ -110,7 +110,10 @@ function endsChain(table: ChainTable, pods: Pods, rule: ForeignRule): boolean {
   return isFinalDrop(table, pods, rule) || (leavesChain(rule) && rule.conditions.every(includesNew));
 }
 
-/** Whether the rule drops every new connection, or leads to a chain that returns no connection between pods. */
+/**
+ * Whether the rule drops every new connection, or leads to a chain that has a final drop and lets no connection
+ * between pods RETURN before it.
+ */
 export function isFinalDrop(table: ChainTable, pods: Pods, rule: ForeignRule, depth = 0): boolean {
   if (!rule.conditions.every(includesNew)) return false;
   const target = targetOf(rule);
@@ -119,8 +122,8 @@ export function isFinalDrop(table: ChainTable, pods: Pods, rule: ForeignRule, de
 }
 
 /**
- * Whether the chain, ignoring the jump to DETOUR_CHAIN, has a final drop and returns no connection between
- * pods before it.
+ * Whether the chain, ignoring the jump to DETOUR_CHAIN, has a final drop and lets no connection between pods RETURN
+ * before it.
  */
 export function hasFinalDrop(table: ChainTable, pods: Pods, chain: string): boolean {
   const rules = parseChain(table, chain).filter((rule) => !isDetour(rule));
@@ -131,7 +134,7 @@ export function isDetour({ text }: ForeignRule): boolean {
   return text.endsWith(` -g ${DETOUR_CHAIN}`);
 }
 
-/** Whether a chain's rules have a final drop, and return no connection between pods before it. */
+/** Whether a chain's rules have a final drop, and let no connection between pods RETURN before it. */
 function endInDrop(table: ChainTable, pods: Pods, rules: readonly ForeignRule[], depth: number): boolean {
   for (const rule of rules) {
     if (isFinalDrop(table, pods, rule, depth)) return true;

@@ -50,7 +50,9 @@ interface Copy {
   readonly body: string;
 }
 
-/** The iptables-restore lines that put the pods' accepts and their detour in place; null removes both. */
+/**
+ * The iptables-restore lines that install the pods' accept rules and the detour. If `pods` is null, they remove both.
+ */
 export function repairPodRules(table: ChainTable, pods: PodChain | null): readonly string[] {
   const present = rulesOf(table, DOCKER_USER);
   const entries = present.filter((rule) => rule.endsWith(` -g ${DETOUR_CHAIN}`));
@@ -62,7 +64,8 @@ export function repairPodRules(table: ChainTable, pods: PodChain | null): readon
   const [network] = pods.ranges;
   const entry = `-s ${network} -d ${network} -g ${DETOUR_CHAIN}`;
   const isInPlace = entries.length === 1 && present[detour.index] === `-A ${DOCKER_USER} ${entry}`;
-  // The index does not count the jump to the accepts, which `repairPodChain` puts back.
+  // Delete the jump to the pods' accept rules too, because `detour.index` does not count it. `repairPodChain` puts it
+  // back.
   const move = isInPlace
     ? []
     : [
@@ -78,7 +81,8 @@ export function planDetour(table: ChainTable, pods: Pods): Detour | null {
   const rules = rulesBetweenPods(table, pods, DOCKER_USER);
   const [drop, ...laterDrops] = rules.filter((rule) => leadsToGeneralDrop(table, pods, rule));
   if (drop === undefined) return null;
-  // Logging just before the drop would record the pods' packets as blocked.
+  // Start the detour before any logging rules that directly precede the drop: they would log the pods' packets as
+  // blocked.
   const rest = rules.slice(rules.findLastIndex((rule) => rule.index < drop.index && !isLogging(rule)) + 1);
   const chains = copyChains(table, pods, rest);
   // With a final drop, copy even rules with sets. Without the detour, pods would have to be accepted before
@@ -97,8 +101,8 @@ export function planDetour(table: ChainTable, pods: Pods): Detour | null {
 }
 
 /**
- * Copies rules of DOCKER-USER and the chains that they lead to, so that their owners can still delete those chains. The recursion
- * ends, because iptables permits no loop.
+ * Copies rules of DOCKER-USER and the chains that they lead to. A jump to an original chain would keep its owner from
+ * deleting it. The recursion ends, because iptables permits no loop.
  */
 function copyChains(table: ChainTable, pods: Pods, first: readonly UserRule[]): Detour['chains'] {
   const chains = new Map<string, readonly Copy[]>();

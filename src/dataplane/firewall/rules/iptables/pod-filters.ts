@@ -1,6 +1,7 @@
 /**
- * Tells the administrator's filters for pods from *general drops*, which name no pod but hit pods too. An example is the rule by
- * which Docker's manual restricts published ports. An ambiguous rule counts as one for pods. Pure.
+ * Distinguishes the administrator's filters for pods from *general drops*, which name no pod but hit pods too. An
+ * example of a general drop is the rule by which Docker's manual restricts published ports. An ambiguous rule counts as
+ * a filter for pods. Pure.
  */
 import {
   type Cidr,
@@ -41,15 +42,18 @@ const SELECTING_FIELDS: readonly Field[] = ['src', 'dst', 'mark', 'connectionMar
 type PodList = 'none' | 'accept' | 'return';
 
 export interface UserRule extends ForeignRule {
-  /** The number of rules before it in its chain, without the jump to the pods' accepts. */
+  /** The number of rules before this one in its chain, not counting the jump to TSFLANNEL-PODS. */
   readonly index: number;
   readonly isForPods: boolean;
   /**
-   * Whether the rule is the final drop (of all new connections) of DOCKER-USER, or of the chain to which such
-   * a drop leads.
+   * Whether the rule is the final drop of DOCKER-USER (it drops all new connections), or the final drop of a chain to
+   * which that rule jumps.
    */
   readonly endsDockerUser: boolean;
-  /** Whether the rule is in or below a chain that pods skip as a whole, because the accepts precede the jump to it. */
+  /**
+   * Whether the rule is in or below a chain that pods skip entirely, because TSFLANNEL-PODS accepts their packets
+   * before the jump to that chain.
+   */
   readonly isSkipped: boolean;
   /** Whether the rule, or a jump that leads to it, applies to one incoming interface. */
   readonly hasInterface: boolean;
@@ -78,7 +82,8 @@ export function rulesBetweenPods(
       caller?.hasInterface || conditions.some(({ field, isNegated }) => field === 'in' && !isNegated);
     const takesAllNew = (caller?.takesAllNew ?? true) && conditions.every(includesNew);
     const isFinal = isFinalDrop(table, pods, rule);
-    // After "-d POD -j RETURN", a drop is meant for the other pods. After accepts, a final drop stands in for the policy.
+    // After "-d POD -j RETURN", a drop is meant for the other pods. The same holds after accepts of selected pods,
+    // unless the drop takes all new connections, and so only stands in for the policy of FORWARD.
     const isPolicy = isFinal && takesAllNew;
     const followsPodList = podList === 'return' || (podList === 'accept' && !isPolicy);
     const endsPodList =
@@ -134,8 +139,8 @@ function takesAllPods({ action, conditions }: ForeignRule, pods: Pods): boolean 
 function podListAfter(table: ChainTable, pods: Pods, rule: ForeignRule, before: PodList): PodList {
   if (before === 'return') return before;
   if (leavesChain(rule) && selectsPods(rule, pods)) {
-    // Only a return that this host's pods can take counts as `return`. With any other, tsflannel's accepts
-    // for pods still override a final drop, as they do after an accept.
+    // Only a RETURN that this host's pods can match counts as `return`. After any other RETURN, as after an ACCEPT,
+    // TSFLANNEL-PODS still overrides a final drop.
     const isForLocalPods = !rule.conditions.some((condition) => excludesPods(condition, pods));
     return isForLocalPods ? 'return' : 'accept';
   }
@@ -149,7 +154,10 @@ function acceptsSomePods(table: ChainTable, pods: Pods, rule: ForeignRule): bool
   return leadsTo(table, rule, (entry) => selectsPods(entry, pods) && leadsTo(table, entry, accepts));
 }
 
-/** Whether the rule is not meant for traffic between pods. An interface other than their bridge and tunnels says so, unless the source is a pod. */
+/**
+ * Whether the rule is not meant for traffic between pods. That includes a rule for an interface other than the pods'
+ * bridges and the tunnels, unless it is the incoming interface and the rule's source is a pod.
+ */
 function isForOthers({ conditions }: ForeignRule, pods: Pods): boolean {
   const isFromPod = conditions.some(
     (one) => one.field === 'src' && one.values !== null && !one.isNegated && isPodEntry(one, pods),
@@ -160,7 +168,7 @@ function isForOthers({ conditions }: ForeignRule, pods: Pods): boolean {
   });
 }
 
-/** Whether the rule may be an entry in a list of pods. */
+/** Whether the rule may single out pods, as an entry of an allow list does. */
 function selectsPods(rule: ForeignRule, pods: Pods): boolean {
   return !isForOthers(rule, pods) && rule.conditions.some((condition) => isPodEntry(condition, pods));
 }

@@ -1,10 +1,11 @@
 /**
- * The routing filter: two iptables chains that keep a host on which we turned forwarding on as closed as it was. They
- * drop new connections between the host's LANs, and into Docker's bridges, because Docker sets its FORWARD policy of DROP
- * only if it turns forwarding on itself. Everything else passes, so Podman, libvirt and VPNs need no rule for it.
+ * The routing filter: two iptables chains that keep a host from becoming an open router when tsflannel turns
+ * forwarding on. They drop new connections between the host's LANs, and into Docker's bridges, because Docker sets
+ * the FORWARD policy to DROP only if it turns forwarding on itself. Everything else passes, so Podman, libvirt and
+ * VPNs need no extra rules.
  *
- * The filter is the last rule of FORWARD, because a drop in nftables would override the ACCEPT rules of
- * Docker and of the administrator. routing-table.ts has the filter of a host without iptables. Pure.
+ * The filter is the last rule of FORWARD, because a drop in nftables would override the ACCEPT rules of Docker and of
+ * the administrator. routing-table.ts has the filter of a host without iptables. Pure.
  */
 import { iptablesName } from '../../../../linux/firewall/interface-names.ts';
 import {
@@ -20,9 +21,14 @@ export const ROUTING_CHAIN = 'TSFLANNEL-ROUTING';
 /** The chain for packets that come from a LAN. */
 export const FROM_LAN_CHAIN = 'TSFLANNEL-FROM-LAN';
 
-/** The prefix of Docker's bridges, which it names `br-` and twelve hex digits. It also covers later networks. */
+/**
+ * The prefix of Docker's bridge names (`br-` and twelve hex digits). A rule with the prefix also matches bridges that
+ * are created later.
+ */
 const DOCKER_PREFIX = 'br-';
-/** The usual names of network cards. They also cover a card that is plugged in while no agent runs. */
+/**
+ * The usual name prefixes of network cards. Rules with them also match a card that is plugged in while no agent runs.
+ */
 const CARD_PREFIXES = ['eno', 'enp', 'ens', 'enx', 'eth', 'wl'];
 
 /** How a tool's rules match one interface, and all interfaces whose names start alike. */
@@ -34,7 +40,7 @@ interface NameSyntax {
 const OPTIONS = { src: '-s', dst: '-d', in: '-i', out: '-o', protocol: '-p' } as const;
 const IPTABLES_NAMES: NameSyntax = { exact: iptablesName, prefix: (start) => `${start}+` };
 
-/** A test for one value, in nft's spelling. */
+/** A comparison of one packet field with a value, which is in nft's syntax. */
 export interface FieldTest {
   readonly value: string;
   readonly isNegated: boolean;
@@ -43,7 +49,7 @@ export interface FieldTest {
 /** The fields of a NAT match, in the order in which iptables prints them. */
 export const NAT_FIELDS = ['src', 'dst', 'in', 'out', 'protocol', 'port'] as const;
 
-/** Packets that one rule of either tool can match. A port comes with its protocol. */
+/** A packet match that fits in one iptables or nft rule. If `port` is set, so is `protocol`. */
 export type NatMatch = Readonly<Partial<Record<(typeof NAT_FIELDS)[number], FieldTest>>>;
 
 /** The interfaces of a host by their role. */
@@ -56,7 +62,7 @@ export interface RoutingZones {
   readonly guests: readonly string[];
   /** Docker's bridges; null if Docker does not rely on the policy of FORWARD. */
   readonly dockerBridges: readonly string[] | null;
-  /** The packets that another program masquerades, and so means to be forwarded. An empty match has all. */
+  /** The packets that another program masquerades, and so wants forwarded. An empty match covers all packets. */
   readonly masqueraded: readonly NatMatch[];
 }
 
@@ -99,18 +105,21 @@ function iptablesOptions(match: NatMatch): readonly string[] {
   });
 }
 
-/** Drops what comes into a bridge of Docker from elsewhere. Containers of one network need no rule of Docker's to talk. */
+/**
+ * The rules that drop packets entering a Docker bridge from elsewhere. Traffic within a bridge passes, even without
+ * an ACCEPT rule from Docker.
+ */
 function dockerRules({ dockerBridges, lans, guests }: RoutingZones): readonly string[] {
   if (dockerBridges === null) return [];
   return bridgeMatches(dockerBridges, [...lans, ...guests]).map((name) => `! -i ${name} -o ${name} -j DROP`);
 }
 
-/** The names for rules that match `lans` and all later network cards. */
+/** The interface patterns that match `lans` and any network card that is added later. */
 export function lanMatches(lans: readonly string[], { exact, prefix }: NameSyntax): readonly string[] {
   return [...CARD_PREFIXES.map(prefix), ...lans.filter((name) => !isCardName(name)).map(exact)];
 }
 
-/** The names for rules that match `bridges` and, where possible, Docker's later bridges, but none of `others`. */
+/** The interface patterns that match `bridges` and, where possible, Docker's future bridges, but none of `others`. */
 export function bridgeMatches(
   bridges: readonly string[],
   others: readonly string[],

@@ -1,13 +1,13 @@
 /**
- * The gateway filter, for a member that is also a VPN or NAT gateway. Other hosts trust a member's address, so whatever
- * the member masquerades would reach their containers. Only the gateway sees who really sends. Pure.
+ * The gateway filter, for a member that is also a VPN or NAT gateway. Other hosts trust a member's address, so
+ * whatever the member masquerades would reach their containers. Only the gateway sees the real sender. Pure.
  *
- * The filter drops a client's requests to remote containers. Its other packets may be replies to a connection
- * that this host has not seen, or has forgotten. Those keep their source, so that the container's host can
- * decide. On a host that is no gateway, all packets keep their source, in case a masquerade is added while no
- * agent runs.
+ * The filter drops the requests of the gateway's clients to remote containers. A client's other packets may be
+ * replies on a connection that this host has not seen, or has forgotten. Such packets keep their source address, so
+ * that the container's host can filter them. On a host that is no gateway, all packets keep their source, in case a
+ * masquerade is added while no agent runs.
  *
- * The base chain has the type nat, which sees only the first packet of a connection, and so costs all others nothing.
+ * The base chain has the type nat, so it sees only the first packet of a connection and costs later packets nothing.
  */
 import { POSTROUTING } from '../../../../linux/firewall/hooks.ts';
 import { baseChain, type Chain, regularChain } from '../../../../linux/firewall/nft/nft-description.ts';
@@ -19,7 +19,7 @@ import { type Context, ECHO_REQUEST, networkParts, outsideNetwork } from './tabl
 
 /** The chain that accepts the admitted clients. `doctor` reads them from it. */
 export const EXEMPT_CHAIN = 'tsf-gateway-exempt';
-/** The chain that ends the clients' masqueraded connections. Only a filter with drops has it. */
+/** The chain that drops the clients' already masqueraded connections. It exists only if `isGateway` is set. */
 export const TRANSLATED_CHAIN = 'tsf-gateway-translated';
 
 /** A group of connections from external hosts. A field that is left out may have any value. */
@@ -106,9 +106,9 @@ function toRemoteContainers(context: Context): readonly string[] {
       outsideNetwork(context, 'saddr'),
       `${ip} daddr ${part}`,
       ...containerSubnets(family).map((own) => `${ip} daddr != ${own}`),
-      // A local network may overlap the container network.
+      // Match only packets that leave by an uplink, because a local network may overlap the container network.
       `oifname ${anyOf(uplinks)}`,
-      // IPVS changes the destination without the status `dnat`.
+      // Match the original destination too, because IPVS changes the destination without setting the status `dnat`.
       `ct original ${ip} daddr ${part}`,
     ].join(' '),
   );

@@ -13,7 +13,7 @@ import { anyOf, FAMILY_WORDS, tableText } from '../../../../linux/firewall/nft/n
 /** The name of our main nftables table. It holds the agent's rules, and after `down` only the ingress filter. */
 export const NFT_TABLE = 'tsflannel';
 
-/** The match for packets that enter or leave Docker's bridges; none without a bridge whose name nft can write. */
+/** The match for packets that enter or leave Docker's bridges; empty if no bridge has a name that nft can match. */
 export function crossing(openBridges: readonly string[], way: 'in' | 'out'): readonly string[] {
   const names = openBridges.filter(isMatchable);
   if (names.length === 0) return [];

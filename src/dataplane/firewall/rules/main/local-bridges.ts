@@ -20,7 +20,7 @@ export const LOCAL_BRIDGES_CHAIN = 'tsf-local-bridges';
 const RUNTIME_PREFIXES: readonly string[] = ['br-', 'podman'];
 const PREFIXES: readonly string[] = [...RUNTIME_PREFIXES, BRIDGE_PREFIX];
 
-/** The local bridges of a host that has only the usual ones. */
+/** The local bridges of a host on which all of them have the container runtime's default names. */
 const USUAL: LocalBridges = { names: DOCKER_BRIDGES, prefixes: RUNTIME_PREFIXES, exceptions: [] };
 
 export function findLocalBridges(config: FirewallConfig, links: readonly HostLink[]): LocalBridges {
@@ -67,8 +67,8 @@ function hasUsualName({ name }: HostLink): boolean {
 }
 
 /**
- * Whether a bridge's port leads to a container. The name counts too, because a system container's network
- * card is also a veth.
+ * Whether a bridge's port leads to a container. The name is checked as well as the kind, because inside a system
+ * container the host's own network interface is also a veth.
  */
 export function isContainerPort({ name, kind }: HostLink): boolean {
   return kind === 'veth' && name.startsWith('veth');

@@ -70,7 +70,7 @@ export interface TableNeeds {
   readonly acceptMark: Mark | null;
   /** True in a user namespace, where newer kernels refuse rules that rewrite an IP header. */
   readonly forbidsRewriting?: boolean;
-  /** True if iptables cannot have flannel's masquerade. */
+  /** True if iptables cannot hold flannel's masquerade chain, so that this table must hold it. */
   readonly lacksIptablesNat?: boolean;
 }
 
@@ -145,7 +145,8 @@ function preroutingChain(context: Context, lookups: readonly SetLookup[], bridge
   const bridge = containerBridge(context);
   return baseChain('tsf-prerouting', PREROUTING.sources, [
     ...(bridge === null ? [] : [`${fromSubnet(context)} iifname ${bridge} accept`]),
-    // Anybody on the wire can forge clear text from a member's address, which the forward rules would accept.
+    // With encryption, drop packets for local containers that come from the host address of an encrypted peer.
+    // Anybody on the wire can forge such clear text, and the forward rules would accept it.
     ...(family.clearTextPeers ? containerSubnets(family) : []).map(
       (to) =>
         `${ip} daddr ${to} ${ip} saddr @tsf-members ${ip} saddr != @tsf-direct-peers iifname != "lo" drop`,
@@ -164,8 +165,8 @@ function containerBridge({ family: { bridge }, uplinks }: Context): string | nul
 }
 
 /**
- * The rules that send agent probes to their chain. The address comes first, so that other packets pay for one
- * comparison.
+ * The rules that send agent probes to their chain. They match the address first, so that other packets cost only one
+ * comparison per rule.
  */
 function agentProbeJumps({ config, family, ip }: Context): readonly string[] {
   if (!config.hasAgentProbes) return [];
@@ -210,8 +211,8 @@ function forgedSources({ family, ip, uplinks }: Context): readonly string[] {
 }
 
 /**
- * Matches a source in this host's subnet. For a /24, nft would load three bytes, which the kernel does in two function calls;
- * it loads and masks four bytes inline.
+ * Matches a source in this host's subnet. An IPv4 /24 is written as a mask, because the kernel loads and masks four
+ * bytes inline. For the prefix form nft would load three bytes, which takes the kernel two function calls.
  */
 function fromSubnet({ family: { subnet }, ip, f }: Context): string {
   return f === 4 && cidrLength(subnet) === 24
@@ -220,8 +221,8 @@ function fromSubnet({ family: { subnet }, ip, f }: Context): string {
 }
 
 /**
- * Drops packets that claim an allowed source on an interface that does not lead there. Packets that a peer has passed on may
- * also arrive by the tunnel, or by a second network card on the same L2.
+ * Drops packets from an allowed source that fail the reverse path check. The tunnel and any second network card on
+ * the same L2 are exempt, because packets that a peer has forwarded may arrive there.
  */
 function forgedAllowedSources(context: Context): readonly string[] {
   const { config, ip, uplinks } = context;
@@ -265,8 +266,9 @@ function inputChain(context: Context, needs: TableNeeds, bridged: Exemption): re
 }
 
 /**
- * Labels each probe with the path that it arrived on, so that the kernel's reply takes the same path. An IPv4 probe usually
- * arrives with that type of service already, but a switch may have changed it, and version 0.2.0 sends none.
+ * Labels each probe with the path that it arrived on, so that the kernel's reply takes the same path. The label is
+ * the type of service in IPv4, and a packet mark in IPv6. An IPv4 probe usually arrives with the right type of
+ * service already, but a switch may have changed it, and version 0.2.0 sets none.
  */
 function probeRules({ config, family, ip, f, uplinks }: Context, needs: TableNeeds): readonly string[] {
   if (!config.hasProbes || (f === 4 && needs.forbidsRewriting)) return [];
@@ -312,7 +314,8 @@ function ingressFilter(context: Context, { filterSubnet, openBridges }: TableNee
   const entering = [...subnets.map((subnet) => `${ip} daddr ${subnet}`), ...crossing(openBridges, 'in')];
   if (entering.length === 0) return { rules: [], sets: [], chains: [], rechecks: [] };
 
-  // A VPN container may pass the packets of its clients to a neighbour, whose replies the host routes back to that container.
+  // Accept packets that are routed back out of the bridge they came from. A VPN container may pass its clients'
+  // packets to a neighbour, whose replies the host routes back to the VPN container.
   const bridge = containerBridge(context);
   const betweenNeighbours = bridge === null ? [] : [`iifname ${bridge} oifname ${bridge} accept`];
   // Unless a bridge is open, the drops below concern only this host's subnets, so other destinations, such as
@@ -333,7 +336,8 @@ function ingressFilter(context: Context, { filterSubnet, openBridges }: TableNee
       (match) =>
         `${match} ${ip} saddr != @tsf-members ct state established,new ct status ! expected,dnat drop`,
     ),
-    // Conntrack may have seen too little of a connection, or be set to pick up none.
+    // Also drop TCP packets in state invalid: conntrack may have seen too little of a connection, or be set not to
+    // pick up connections mid-stream.
     ...entering.map((match) => `ct state invalid meta l4proto tcp ${match} ${ip} saddr != @tsf-members drop`),
   ]);
   const leaving = [
@@ -391,10 +395,10 @@ function postroutingChain(context: Context, bridged: Exemption): Chain {
 }
 
 /**
- * The chain that gives encrypted packets this host's base address (the first of its subnet) as their source.
- * It is tsflannel's only NAT beside flannel's chain. flannel masquerades to the base address on its WireGuard
- * device. Here that address is on `lo`, so masquerading would choose another address, and peers would drop
- * the packets.
+ * The chain that gives encrypted packets this host's base address (the first of its subnet) as their source. Where
+ * flannel's own rules are kept, it replaces `postroutingChain`. It uses SNAT because the base address is on `lo`, not
+ * on the WireGuard device as with flannel: masquerading would choose another address, and peers would drop the
+ * packets.
  */
 function encryptedSourcesChain({ config, family, ip }: Context): Chain {
   const { tunnel, clearTextPeers, subnet, base } = family;
@@ -407,9 +411,10 @@ function encryptedSourcesChain({ config, family, ip }: Context): Chain {
 }
 
 /**
- * Lets kube-proxy masquerade the connections that it has marked, so that their replies return through this host. Masquerading
- * takes an address of the interface, and of the uplinks only the VXLAN device is sure to have an address that peers accept.
- * On the other uplinks, containers get the base address instead.
+ * Lets kube-proxy masquerade the connections that it has marked, so that their replies return through this host.
+ * Masquerading takes an address of the outgoing interface, and of the uplinks only the VXLAN device is sure to have
+ * an address that peers accept. On the other uplinks, packets from containers get a source NAT to the base address
+ * instead.
  */
 function kubeProxyRules(context: Context, random: string): readonly string[] {
   const { family, ip, uplinks } = context;

@@ -1,7 +1,8 @@
 /**
- * The subnet filter: nftables rules that keep external hosts out of this host's IPv6 subnet once the agent's rules are
- * gone. It is for a Docker without IPv6 firewall rules, as versions up to 26 by default, whose bridges the FORWARD policy
- * and the routing filter close only in IPv4. It is a chain of the main table, so an agent of any version replaces it. Pure.
+ * The subnet filter: nftables rules that keep external hosts out of this host's IPv6 subnet once the agent's rules
+ * are gone. It is needed if Docker writes no IPv6 firewall rules, which is the default up to version 26. The FORWARD
+ * policy and the routing filter then protect Docker's bridges only in IPv4. The subnet filter is a chain of the main
+ * table, so an agent of any version replaces it. Pure.
  */
 
 import { type Cidr, parseCidr } from '../../../../lib/net/cidr.ts';

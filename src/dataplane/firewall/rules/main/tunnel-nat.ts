@@ -1,6 +1,6 @@
 /**
- * The chain that keeps other programs' source NAT from this host's VXLAN packets. A translated packet leaves with a wrong UDP
- * checksum if the inner checksum is offloaded, and perhaps from an address that peers drop. Pure.
+ * The chain that exempts this host's VXLAN packets from other programs' source NAT. A translated packet leaves with a
+ * wrong UDP checksum if the inner checksum is offloaded, and perhaps from an address that peers drop. Pure.
  */
 
 import { POSTROUTING } from '../../../../linux/firewall/hooks.ts';
@@ -11,8 +11,8 @@ import { type FirewallFamily, familyOf } from '../config.ts';
 import { vxlanPacket } from '../networks/tunnel-filter.ts';
 
 /**
- * The chain that keeps source NAT from VXLAN packets. It needs `tsf-members`. WireGuard gets none, because its
- * packets inherit no mark and are made to pass NAT.
+ * The chain that exempts VXLAN packets from source NAT. It needs the set `tsf-members`. WireGuard needs no such
+ * chain, because its packets do not inherit the inner packet's mark and are designed to work through NAT.
  */
 export function tunnelNatChain(family: FirewallFamily): readonly Chain[] {
   const vxlan = family.tunnel?.membersOnly;
@@ -23,8 +23,8 @@ export function tunnelNatChain(family: FirewallFamily): readonly Chain[] {
     baseChain('tsf-tunnel-nat', POSTROUTING.tunnelNat, [
       // A source NAT to the same address preempts all later rules. `notrack` would break stateful output filters.
       `${ownPacket} ${ip} saddr @tsf-members snat to ${ip} saddr`,
-      // A host that announces another address may need its own rule to translate to that address. So its packets only
-      // lose their mark, with which another program has asked to masquerade the inner packet.
+      // A host that announces another address may need its own rule to translate to that address. So leave NAT
+      // possible, and only clear the inherited mark, with which another program asked to masquerade the inner packet.
       `${ownPacket} ${clearMark(INHERITED)}`,
     ]),
   ];

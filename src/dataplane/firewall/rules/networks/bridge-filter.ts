@@ -24,7 +24,7 @@ export function isNetworkBridge(name: string): boolean {
 /**
  * The prerouting rules that close these bridges, and the chains that they need. `bridges` is an nft expression for their names.
  *
- * A packet from another bridge may be a frame between its guests. It is accepted with the packet type "other
+ * A packet from another bridge may be a frame between that bridge's guests. Its packet type is set to "other
  * host", which the kernel bridges but never routes. NAT would reset that type, so the packet is not tracked.
  * A VLAN or macvlan device on the bridge resets it too, so the packet also gets a mark by which later rules
  * drop it.

@@ -1,6 +1,6 @@
 /**
  * The rules that let this host's programs reach a named network on other hosts. Source NAT gives their connections the
- * address of this host's gateway, which peers accept as they accept any container, so no other host changes. Pure.
+ * address of this host's gateway, which peers accept like a container's address, so peers need no extra rules. Pure.
  */
 
 import { gatewayOf } from '../../../../cluster/state/networks/named-network.ts';
@@ -8,7 +8,10 @@ import { OUTPUT } from '../../../../linux/firewall/hooks.ts';
 import { baseChain, type Chain, type Recheck } from '../../../../linux/firewall/nft/nft-description.ts';
 import type { FirewallNetwork } from '../config.ts';
 
-/** The NAT rules for postrouting. `leaves` matches packets for other hosts. A forwarded packet has no local source. */
+/**
+ * The source NAT rules for postrouting. `leaves` is the nft expression that matches packets for other hosts. The rules
+ * require a local source address, so they skip forwarded packets.
+ */
 export function hostAccessNat(local: readonly FirewallNetwork[], leaves: string): readonly string[] {
   return local
     .filter(({ hostAccess }) => hostAccess === true)

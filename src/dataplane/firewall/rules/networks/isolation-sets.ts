@@ -49,7 +49,7 @@ function sizeClasses(local: readonly FirewallNetwork[]): readonly SizeClass[] {
   });
 }
 
-/** The sets of all named networks, of the shared network and of the members. */
+/** Three address sets: the ranges of the named networks, the shared network, and the addresses of the members. */
 export function clusterAddresses(config: FirewallConfig, family: FirewallFamily): readonly NamedSet[] {
   const ranges = family.named?.local.map(({ range }) => range) ?? [];
   return [
@@ -79,7 +79,10 @@ export function sameNetwork(local: readonly FirewallNetwork[]): readonly SetLook
   }));
 }
 
-/** The cheapest matches that are together equivalent to those of `sameNetwork`, whose sets they may need. */
+/**
+ * Like `sameNetwork`, but compares the ranges directly if there are few networks. With more networks, the matches
+ * need the sets of `sameNetwork`.
+ */
 export function quickSameNetwork(local: readonly FirewallNetwork[]): readonly string[] {
   if (local.length > COMPARED_NETWORKS_MAX) return sizeClasses(local).map(withinClass);
   return local.map(({ range }) => `ip saddr ${range} ip daddr ${range}`);
@@ -89,7 +92,10 @@ function withinClass({ length }: SizeClass): string {
   return `ip saddr & ${netmask(4, length)} . ip daddr & ${netmask(4, length)} @tsf-same-${length}`;
 }
 
-/** Matches packets that come from a network's bridge and have `address` in this host's slice, or anywhere in the range. */
+/**
+ * Matches packets that come from a network's bridge, and whose field `address` (such as `ip saddr`) lies in `part` of
+ * that network: this host's slice, or the whole range.
+ */
 export function onOwnBridge(
   local: readonly FirewallNetwork[],
   address: string,
@@ -142,7 +148,7 @@ export function fromHolder({ local, holders }: FirewallNetworks): readonly SetLo
       if (elements.length === 0) return [];
       const name: ObjectName = `tsf-holders${hasMac ? '' : '-of-any-mac'}-${size.length}`;
       const [type, key] = hasMac ? ['ifname . ether_addr', 'iifname . ether saddr'] : ['ifname', 'iifname'];
-      // With several sizes, the slot bits of one must not be read from an address of another.
+      // If the ranges differ in size, match the size class first, because the slot bits differ from class to class.
       const ofSize = sizes.length > 1 ? `${withinClass(size)} ` : '';
       return {
         set: hashSet(name, `${type} . ipv4_addr`, elements),
@@ -174,7 +180,7 @@ export function clampLookups({ local, clamps }: FirewallNetworks): readonly SetL
 /** A set that counts the packets sent to each peer's subnet or slices. */
 export interface PeerCounter {
   readonly name: ObjectName;
-  /** The range that has all these subnets or slices. */
+  /** A range that covers the subnets or slices of all counted peers. */
   readonly range: Cidr;
   /** The nft expression that gives a packet's key. */
   readonly key: string;

@@ -156,7 +156,7 @@ function sources({ named, all, strays, vxlan, bridged }: Context): Part {
   };
 }
 
-/** Keeps other hosts' containers of internal networks from this host's services. Replies pass, for host access. */
+/** Keeps remote containers of internal networks from connecting to this host. Replies pass, for `hostAccess`. */
 function input({ named, bridged }: Context): Part {
   const fromPeer = `ip saddr @tsf-internal ${FROM_OTHER_HOST}`;
   const drops = [
@@ -169,7 +169,7 @@ function input({ named, bridged }: Context): Part {
   return { sets: [], chains: [baseChain('tsf-input', INPUT.isolation, rules)] };
 }
 
-/** The drops for packets that come neither from a network's bridge nor from the holder of their source. */
+/** The rules that drop forged packets: those neither from a network's bridge nor from their source address's host. */
 function forgeries(vxlan: Context['vxlan']): readonly string[] {
   return ['ip saddr @tsf-ranges iifname != "lo" drop', ...checkVxlan(vxlan)];
 }
@@ -204,8 +204,8 @@ function forward({ config, family, named, all, strays, vxlan, bridged }: Context
   const pairs = named.local.map(({ bridge }) => `${nftName(bridge)} . ${nftName(bridge)}`);
   const hasGuests = internal.length > 0 && bridged.routed.length > 0;
   const rules = [
-    // Destination NAT may send an internal network's packet to a guest on the uplink's bridge. Drop it here,
-    // or the next rules would accept it as bridged.
+    // Destination NAT may send an internal network's packet to a virtual machine on the uplink's bridge. Drop it
+    // here, or the next rules would accept it as bridged.
     ...(hasGuests
       ? ['ct status dnat ip saddr @tsf-internal iifname . oifname @tsf-foreign-bridges drop']
       : []),
@@ -223,13 +223,15 @@ function forward({ config, family, named, all, strays, vxlan, bridged }: Context
     // Published ports, in both directions.
     'ct status dnat accept',
     `ip saddr @tsf-ranges ip daddr @tsf-ranges ${RECORD_AND_DROP}`,
-    // The errors of a peer on the way, such as "fragmentation needed", come from that peer's own address.
+    // Accept ICMP errors from a peer on the path, such as "fragmentation needed". Their source is that peer's own
+    // address, which is outside the network.
     `ip protocol icmp ct state related iifname ${anyOf(uplinks(config, family))} oifname ${ANY_BRIDGE} ${MARK_AND_ACCEPT}`,
     `oifname ${ANY_BRIDGE} ct direction reply accept`,
     ...(strays === null ? [] : [`oifname ${strays} accept`]),
     `oifname ${ANY_BRIDGE} ${RECORD_AND_DROP}`,
     `ip daddr @tsf-ranges ${RECORD_AND_DROP}`,
-    // Docker would masquerade these to this host's address, which containers of the shared network accept.
+    // Drop packets from named networks to the shared network. Docker would masquerade them to this host's address,
+    // which containers of the shared network accept.
     `ip daddr @tsf-default-network iifname ${ANY_BRIDGE} ${RECORD_AND_DROP}`,
     `ip daddr @tsf-default-network ip saddr @tsf-ranges ${RECORD_AND_DROP}`,
   ];
@@ -249,11 +251,11 @@ function postrouting({ config, named, bridged }: Context): Part {
   const leaves = `oifname != ${ANY_BRIDGE} oifname != "lo"`;
   const masquerade = `masquerade${config.randomFully ? ' fully-random' : ''}`;
   const rules = [
-    // Docker's masquerade would apply to guests too.
+    // Keep the source of frames that only cross a foreign bridge, or Docker would masquerade virtual machines too.
     ...bridged.matches.map((match) => `ip saddr @tsf-ranges ${match} snat to ip saddr`),
     ...bridged.postrouting,
     ...hostAccessNat(named.local, leaves),
-    // Otherwise a host reaches only its own containers, also if a program binds to a gateway address.
+    // Without host access, this host may reach only local containers, even if a program binds to a gateway address.
     `ip daddr @tsf-ranges ${leaves} fib saddr type local drop`,
     // A source NAT to the same address changes nothing, but keeps Docker's masquerade from applying.
     `ip saddr @tsf-ranges ip daddr @tsf-ranges ${leaves} snat to ip saddr`,
@@ -263,8 +265,8 @@ function postrouting({ config, named, bridged }: Context): Part {
 }
 
 /**
- * The mid-stream checks (see common/mid-stream.ts). Nothing outside a network may connect to its containers, and
- * this host only to its own, unless it has access.
+ * The mid-stream checks (see common/mid-stream.ts). Nothing outside a network may connect to its containers, except
+ * this host: to its local containers, and with host access also to remote ones.
  */
 function midStream({ named }: Context): Part {
   const accessible = named.local.filter(({ hostAccess }) => hostAccess === true);
@@ -281,8 +283,9 @@ function midStream({ named }: Context): Part {
       'tsf-input-pickups',
     ),
   ];
-  // The containers of an internal network may not connect to other hosts, not even to those with access. A packet from
-  // any address but the gateway's gets source NAT, so it cannot continue such a connection.
+  // The containers of an internal network may not connect to other hosts, not even to those with host access. Only
+  // packets from the gateway's address need the check: any other gets source NAT, so it cannot continue such a
+  // connection.
   const toInternal = accessible
     .filter(({ internal }) => internal)
     .map(

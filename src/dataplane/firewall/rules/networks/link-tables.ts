@@ -6,11 +6,17 @@ import { type FirewallConfig, type FirewallNetwork, localNetworks } from '../con
 import { ANY_BRIDGE } from './bridge-filter.ts';
 import { clusterAddresses, FROM_OUTSIDE, onOwnBridge } from './isolation-sets.ts';
 
-/** The outside addresses to which each container has sent through a gateway container, for as long as NAT remembers UDP. */
+/**
+ * The external addresses that each container has contacted through a gateway container. An entry lasts as long as a
+ * NAT mapping for UDP.
+ */
 const CONTACTS = expiringSet('tsf-contacts', 'ipv4_addr . ipv4_addr', 16_384, 'timeout 3m');
 const NOTE_CONTACT = 'update @tsf-contacts { ip saddr . ip daddr }';
 
-/** Tells replies from new connections without conntrack, which would change how every bridge of the host treats frames. */
+/**
+ * Distinguishes replies from new connections. It avoids conntrack, which would change how every bridge of the host
+ * treats frames.
+ */
 const REPLIES = regularChain('tsf-replies', [
   'tcp flags ack,rst accept',
   'icmp type { destination-unreachable, time-exceeded } accept',

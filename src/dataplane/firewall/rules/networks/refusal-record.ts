@@ -1,7 +1,7 @@
 /**
- * Records the refused TCP connections of named networks for `tsflannel connections`, because conntrack forgets
- * them at once. Other TCP packets pay for two comparisons, whereas a permanent listener for conntrack's events
- * would cost every connection of the host a netlink message. Pure.
+ * Records the refused TCP connections of named networks in an nftables set for `tsflannel connections`, because
+ * conntrack forgets them at once. The rule costs other TCP packets two comparisons, whereas a permanent listener for
+ * conntrack's events would cost a netlink message for every connection of the host. Pure.
  */
 import type { NamedSet } from '../../../../linux/firewall/nft/nft-description.ts';
 import { IPV4_TCP } from '../../../../linux/firewall/nft/nft-text.ts';
@@ -10,7 +10,7 @@ import { recordSet } from '../common/drop-record.ts';
 
 export const REFUSAL_SET = 'tsf-refusals';
 
-/** Matches the reset of a SYN, which has the sequence number 0 (RFC 9293, 3.10.7.1). */
+/** Matches the RST that refuses a SYN. Such an RST has the sequence number 0 (RFC 9293, 3.10.7.1). */
 const IS_REFUSAL = `${IPV4_TCP} tcp sequence 0 tcp flags rst tcp dport != ${PROBE_PORT_RANGE} ct direction reply`;
 /** The client, the server and its port, and the address and port to which the client has connected. */
 const KEY = 'ip daddr . ip saddr . tcp sport . ct original ip daddr . ct original proto-dst';

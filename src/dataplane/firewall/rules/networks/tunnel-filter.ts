@@ -31,7 +31,8 @@ export function inboundVxlanChain(uplinks: readonly string[]): Chain {
   return regularChain('tsf-vxlan', [
     `iifname ${anyOf(uplinks)} return`,
     'meta iifkind "bridge" fib saddr . iif oif missing drop',
-    // Members may be virtual machines on this host, and a nested cluster keeps to its bridge.
+    // Exempt members, which may be virtual machines on this host, and packets that stay on their bridge, as those of
+    // a nested cluster do.
     'meta iifkind "bridge" ip saddr != @tsf-members fib daddr . iif oif missing drop',
   ]);
 }

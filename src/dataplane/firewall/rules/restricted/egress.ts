@@ -1,4 +1,4 @@
-/** The rules of `--egress internet`, which keep containers from the hosts and the networks around them. Pure. */
+/** The rules of `--egress internet`, which keep containers from reaching the hosts and nearby networks. Pure. */
 
 import { gatewayOf, sliceLength } from '../../../../cluster/state/networks/named-network.ts';
 import { dnsAddressOf } from '../../../../config/domain.ts';
@@ -97,7 +97,8 @@ export function egressRules(
         `iifname ${bridgesOf(confined)} fib daddr type != local drop`,
       ]),
       ...check.chains,
-      // The isolation drops all other packets that enter a bridge without being replies.
+      // Check only the host's own packets: the isolation rules drop all others that enter a bridge and are not
+      // replies.
       midStreamChain(POSTROUTING.midStream, confined.flatMap(hostMidStreamRules)),
     ],
   };
@@ -138,7 +139,7 @@ export function namedBridgeRules(
   ];
 }
 
-/** The rules for the packets that have no exception, and are not for a neighbour. */
+/** The rules for packets that match no egress exception, and are not for a container on the sender's network. */
 export function leavingRules(deny: string): readonly string[] {
   return [
     'ip daddr 255.255.255.255 accept',

@@ -1,9 +1,9 @@
 /**
- * Describes the nftables tables of restricted networks that follow from their options alone. They are in place
+ * Describes the nftables tables that depend only on the options of restricted networks. The tables are in place
  * before a network's bridge exists, at boot, and without an agent. Pure.
  *
- * They close a network that enforces a policy: a packet between its containers passes only with the mark that
- * the policy's own table gives to permitted ones. So a missing or refused policy permits nothing.
+ * In a network that enforces a policy, they drop by default: a packet between its containers passes only if the
+ * policy's own table has marked it as permitted. So a missing or refused policy permits nothing.
  */
 
 import { mergeCidrs } from '../../../../lib/net/cidr-set.ts';
@@ -66,7 +66,7 @@ function closingRules(enforced: readonly FirewallNetwork[]): Omit<Table, 'family
         'iifname @tsf-enforced goto tsf-closed',
         'oifname @tsf-enforced goto tsf-closed',
       ]),
-      // The kernel would tell neighbours to send to each other directly.
+      // Drop ICMP redirects, which would tell containers on the same bridge to send to each other directly.
       baseChain('tsf-output', OUTPUT.icmpRedirects, ['icmp type redirect oifname @tsf-enforced drop']),
     ],
   };
@@ -85,7 +85,8 @@ export function closedBridgeTables(
     match === 'bridge'
       ? [`meta ibrname ${anyOf(enforced.map(({ bridge }) => bridge))} drop`]
       : addressFields.map((field) => `iifname "veth*" ${field} @tsf-ranges drop`);
-  // br_netfilter bridges a connection to a service address after its NAT, and one to a published port.
+  // Accept frames that the `ip` table has marked: after destination NAT, br_netfilter bridges connections to a
+  // service address or a published port instead of routing them.
   const chain = baseChain('tsf-forward', BRIDGE_FORWARD.neighbours, [
     `${hasMark(MARKS.sameNetwork)} accept`,
     ...drops,
