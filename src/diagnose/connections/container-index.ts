@@ -41,8 +41,8 @@ import { separated, usesHostNetwork } from './separation.ts';
 /** The most failed lookups for which a similar name is searched. Each search visits all containers. */
 const SEARCHES_MAX = 10;
 /**
- * For how long after an address has changed owners an established connection to it is reported as meant for the former
- * owner. The time is limited because most such connections are meant for the present owner.
+ * The period after an address changes owners in which an established connection to it is reported as meant for the
+ * former owner. The time is limited because most such connections are meant for the present owner.
  */
 const HANDOVER_MS = 3_600_000;
 
@@ -141,7 +141,7 @@ export class ContainerIndex {
     return { ...fault, text: `${fault.text} ${text}`, fix: `${fault.fix} ${fix}` };
   }
 
-  /** A sentence that says whose an address was before its present owner; empty if that is not known. */
+  /** A sentence that names the previous owner of an address; empty if none is known. */
   formerOwnerNote(ip: Ip): string {
     const [owner] = this.find(ip);
     const former = this.formerOwners.of(ip).find(({ container }) => container !== owner);
@@ -204,7 +204,7 @@ export class ContainerIndex {
   #serviceFault(service: string, outcome: Connection['outcome'], client?: Container): Conclusion | null {
     const replica = this.#lastReplica(service, client);
     const fault = replica === undefined ? null : this.faultOf(replica, client);
-    // Packets get no reply while the service has replicas, but only on lost hosts.
+    // `no-reply` means that the service had replicas, but all of them were on lost hosts.
     if (outcome === 'no-reply') return fault;
     const isRunning = replica?.state === 'running' && !replica.stopping && fault === null;
     if (!isRunning || client === undefined || this.#isContested(service, client))
@@ -269,7 +269,7 @@ export class ContainerIndex {
     const { name, node } = server;
     const owner = this.networkOwnerOf(server);
     if (owner !== server) return namelessSidecar(server, owner, this.containers);
-    // What a client in its host's network reaches depends on host access, and not on a common network.
+    // A client in the host's network namespace needs no common network: host access decides what it can reach.
     const needsCommonNetwork = client !== undefined && client.networks.length > 0 && !usesHostNetwork(client);
     const hasNetworks = server.networks.length > 0 && !server.removed;
     if (needsCommonNetwork && hasNetworks && !commonNetwork(server, client))

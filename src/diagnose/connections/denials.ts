@@ -14,8 +14,8 @@ import { identityName } from '../../services/catalog/permissions.ts';
 import type { ContainerIndex } from './container-index.ts';
 
 /**
- * Merges equal denials, the latest first. If a policy only audits, the client's and the server's host count the same
- * packets, so the higher count is taken instead of the sum.
+ * Merges equal denials, the latest first. The packet count is the maximum instead of the sum, because the client's
+ * and the server's host count the same packets if a policy only audits.
  */
 export function mergeDenials(reported: readonly Denial[]): readonly Denial[] {
   const latestFirst = reported.toSorted((a, b) => a.ageSeconds - b.ageSeconds);

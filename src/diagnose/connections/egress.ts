@@ -8,8 +8,8 @@ import { cidrContains } from '../../lib/net/cidr.ts';
 import { isRecorded } from '../../services/policy/egress/project-bridges.ts';
 
 /**
- * Merges equal denials, the latest first. Their packets are summed, because only the client's host counts a
- * packet.
+ * Merges equal denials and lists the latest first. Packet counts are summed: only the client's host counts a packet,
+ * so none is counted twice.
  */
 export function mergeEgressDenials(reported: readonly EgressDenial[]): readonly EgressDenial[] {
   const latestFirst = reported.toSorted((a, b) => a.ageSeconds - b.ageSeconds);
@@ -48,8 +48,8 @@ export function explainEgress(
   const denying = limited.find(({ name }) => name === denial?.network);
   if (denial && denying) return egressCause(denying, { project: denial.project, to, port });
 
-  // If the network records its denials and has none for this drop, an exception permits the connection by
-  // now.
+  // No recorded denial matches, so blame the client's network only if it does not record denials. If it does, an
+  // exception has permitted the connection since the drop.
   const network = limited.find(({ range }) => cidrContains(range, from));
   if (network === undefined || network.internal || isRecorded(network) || server.kind === 'container')
     return null;

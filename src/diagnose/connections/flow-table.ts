@@ -60,7 +60,10 @@ export class FlowTable {
     dropped: new Map(),
     unresolved: new Map(),
   };
-  /** The number of listed external addresses, by outcome and the key of the flow that combines the others. */
+  /**
+   * How many external addresses are listed individually, keyed by the outcome and the key of the combined flow that
+   * takes those beyond `EXTERNALS_MAX`.
+   */
   readonly #externals = new Map<string, number>();
 
   constructor(host: HostAddresses) {
@@ -78,12 +81,13 @@ export class FlowTable {
       return;
     }
     const ageSeconds = Math.max(0, this.#host.timeouts[protocol] - 1 - (entry.timeout ?? 0));
-    // A SYN gets a second for its reply. Other TCP entries without a reply are stray packets of earlier connections.
+    // Skip a SYN that is less than a second old, because its reply may still come. Also skip unanswered TCP entries in
+    // other states, which are stray packets of earlier connections.
     if (protocol === 'tcp' && (entry.tcpState !== TCP_STATE.synSent || ageSeconds === 0)) return;
     if (ageSeconds < FAILURE_SECONDS) this.#addTracked(entry, protocol, 'no-reply', ageSeconds);
   }
 
-  /** Adds an entry that was just deleted without a reply, if an RST has ended it. */
+  /** Records a deleted, unanswered conntrack entry as a refused connection, if an RST ended it. */
   addDeleted(entry: ConntrackEntry): void {
     if (entry.tcpState === TCP_STATE.close) this.#addTracked(entry, 'tcp', 'refused', 0);
   }

@@ -1,6 +1,6 @@
 /**
- * Recognises attempts that were meant for the former owner of an address. Docker assigns addresses in the order
- * in which containers start, and clients such as nginx resolve a name only once. Pure.
+ * Recognises connection attempts that were meant for the former owner of an address. These occur because Docker
+ * assigns addresses in the order in which containers start, and clients such as nginx resolve a name only once. Pure.
  */
 import type { Container, Denial } from '../../api/applications.ts';
 import { addressesOf } from '../../api/connections.ts';

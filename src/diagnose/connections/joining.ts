@@ -1,6 +1,6 @@
 /**
- * Chooses which container should join which network so that two can talk. The choice opens them to no other
- * application, and leaves their way to the LAN and the internet as it is, as far as Docker allows. Pure.
+ * Chooses which container should join which network so that two containers can talk. As far as Docker allows, the
+ * choice exposes them to no other application, and leaves their access to the LAN and the internet unchanged. Pure.
  */
 import type { Container, ContainerNetwork } from '../../api/applications.ts';
 import { NETWORK_NAME_PATTERN } from '../../cluster/state/networks/named-network.ts';
@@ -17,7 +17,7 @@ export interface Plan {
   readonly replacesDefault: boolean;
 }
 
-/** The values of `network_mode`. A container with one of the first two cannot be connected to a network. */
+/** The values of `network_mode` with which a container cannot be connected to a network. */
 export const EXCLUSIVE_MODES: readonly string[] = ['host', 'none'];
 const MODES: readonly string[] = [...EXCLUSIVE_MODES, DEFAULT_BRIDGE];
 /**
@@ -27,9 +27,9 @@ const MODES: readonly string[] = [...EXCLUSIVE_MODES, DEFAULT_BRIDGE];
 const LAST_IN_ORDER = 'zz-';
 
 /**
- * Chooses the network through which a client and a server should talk. It prefers a project's own network,
- * then a named one, then the shared one, and of each kind the server's. `all` are the containers of all
- * hosts.
+ * Chooses the network through which a client and a server should talk. It prefers a project's own network, then a named
+ * one, then the shared one. Within each kind, the server's networks come before the client's. `all` are the containers
+ * of all hosts.
  */
 export function planConnection(client: Container, server: Container, all: readonly Container[]): Plan {
   for (const kind of ['local', 'named', 'shared']) {

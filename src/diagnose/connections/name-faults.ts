@@ -19,10 +19,10 @@ const LISTED_SERVICES_MAX = 20;
 interface NameContext {
   /** The client and its application; undefined if no client is given. */
   readonly scope: NameScope | undefined;
-  /** The containers on the client's networks; all containers without a client. */
+  /** The containers on the client's networks; all containers if no client is given. */
   readonly neighbours: readonly Container[];
   readonly hosts: readonly string[];
-  /** The containers that have the name, but that the client is not known to mean. */
+  /** The containers that have the name, although none is known to be the one that the client means. */
   readonly holders: readonly Container[];
 }
 
@@ -117,7 +117,7 @@ export function nearestName(
     .filter((each) => each !== name && !isShortId(each))
     .sort((a, b) => Math.abs(a.length - label.length) - Math.abs(b.length - label.length))
     .slice(0, CANDIDATES_MAX);
-  // People also write the image, as in "postgres".
+  // Also match the image name, such as "postgres", which users may write in place of the container's name.
   const byImage = containers.find(({ image }) => image?.replace(/.*\//, '').replace(/[:@].*/, '') === name);
   return closestWord(label, candidates) ?? closestWord(name, candidates) ?? (byImage && usualName(byImage));
 }

@@ -92,8 +92,8 @@ function namesApplicationOf({ project, networks }: Container, name: string): boo
 }
 
 /**
- * Whether a container has a name on a network. No names are listed for a local network or a hidden container,
- * so there the names that Docker always gives count.
+ * Whether a container has a given name on a network. A local network or a hidden container lists no names, so the
+ * container's name and Compose service are used instead, which Docker always resolves.
  */
 function hasNameOn({ names }: ContainerNetwork, holder: Container, name: string): boolean {
   const known = names.length > 0 ? names : [holder.name.toLowerCase(), holder.service];

@@ -19,7 +19,7 @@ export function refusal(
   const bound = (listeners ?? []).filter((each) => each.port === port).map(({ address }) => address);
   const wildcard = ip?.includes(':') ? '::' : '0.0.0.0';
   if (bound.some((address) => address === ip || address === wildcard)) return null;
-  // The kernel's list of sockets does not show IPV6_V6ONLY.
+  // A socket at :: may or may not accept IPv4, because the kernel's list of sockets does not show IPV6_V6ONLY.
   if (bound.some((address) => address === '::'))
     return cause(
       'port-closed',

@@ -50,8 +50,8 @@ export function outsideCluster(
   const plan = planEntry(server, partners, all);
   const reminder = plan.isNew ? ' Its clients must join that network too.' : '';
   const steps = stepsOf(plan, [server, ...clients], all) + reminder;
-  // Without a known client, assume the project's part on another host, or else any container of the shared
-  // network.
+  // Without a known client, assume that the client is a container of the same project on another host, or else any
+  // container on the shared network.
   const client =
     clients[0] ?? relatives.find(({ node }) => node.id !== server.node.id) ?? all.find(isOnShared);
   const fix =
@@ -124,7 +124,10 @@ function secondCopyWarning(
   return `Another host already has ${services} on network ${network.name}, and clients would use both copies. If a service keeps data, stop its second copy and give it "scale: 0" there, instead of connecting it.`;
 }
 
-/** The advice for a container whose own settings are right, but did not take effect; null for any other. */
+/**
+ * The advice for a container that has lost all its networks, or is on a local network with the same name as a partner's
+ * cluster network. Null for any other container.
+ */
 function repairOf({ name, node, networks }: Container, partners: readonly Container[]): string | null {
   if (networks.length === 0)
     return `Recreate ${name} on ${node.name}. It was disconnected, or used the network of a container that has been replaced (network_mode).`;
@@ -140,7 +143,7 @@ function connectionSteps(client: Container, server: Container, all: readonly Con
   const plan = planConnection(client, server, all);
   const { name, kind, internal } = plan.network;
   const steps = stepsOf(plan, [client, server], all) + serviceNameWarning(client, server);
-  // A client that is on a named network already may have been given a DNS server.
+  // Advise a DNS server only for a client that is not yet on a named network. Otherwise it may already have one.
   const staysInternal = kind === 'named' && internal && hasNoWayOut(client) && !clusterNetworkOf(client);
   if (!staysInternal || client.node.id === server.node.id) return steps;
   return `${steps} To resolve names on other hosts, ${client.name} also needs "dns:" (--dns) with the address that "tsflannel network inspect ${commandWord(name, 'NETWORK')}" shows.`;
@@ -196,7 +199,7 @@ function joinAdvice(container: Container, plan: Plan, isOneProject: boolean): st
   const change = composeChange(container, `the service ${alias}`, { ...plan, network });
   const step = `For project ${project}, in compose.yaml on ${node.name}, ${change}. Then run "docker compose up -d --force-recreate" there.`;
   if (mode !== undefined || network.kind === 'shared') return step;
-  // An alias would capture the other project's lookups of its own service with that name.
+  // Add the alias only within one project. It would capture another project's lookups of its own service of that name.
   const option = isOneProject ? `--alias ${alias} ` : '';
   return `${step} A temporary fix is "docker network connect ${option}${network.name} ${name}".`;
 }

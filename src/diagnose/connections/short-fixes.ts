@@ -1,6 +1,6 @@
 /**
- * The one-line fixes for the two common ways to miss a network: `docker run` without `--network`, and plain Compose on several
- * hosts. They come before the general steps of separation.ts. Pure.
+ * One-line fixes for two common reasons why containers share no network: `docker run` without `--network`, and plain
+ * Compose on several hosts. They come before the general steps of separation.ts. Pure.
  */
 import type { Container } from '../../api/applications.ts';
 import { commandWord, list } from '../../api/problems/definition.ts';
@@ -10,8 +10,8 @@ import { areRelatives, hasNetworkMode, isOnShared } from './joining.ts';
 
 /**
  * Puts a one-line fix, if one applies, before the general `steps`, which are kept as an alternative if the fix has a
- * drawback. `all` are the containers of all hosts. Without `isClientKnown`, the client only stands for the containers
- * of its network.
+ * drawback. `all` are the containers of all hosts. If `isClientKnown` is false, `client` is only a guess, so other
+ * containers are assumed to be on its network too.
  */
 export function withShortFix(
   client: Container,
@@ -61,8 +61,8 @@ function isSplitByHand(client: Container, server: Container): boolean {
 }
 
 /**
- * The advice to run `spread`, with arguments that keep each service where it runs. It gives no arguments if a
- * service other than the client has copies, whose data may differ.
+ * The advice to run `spread`, with arguments that keep each service where it runs. It gives no arguments if a service
+ * other than the client runs on several hosts, because those copies may hold different data.
  */
 function spreadFix(client: Container, server: Container, all: readonly Container[]): string {
   const isFinishedJob = ({ state, exitCode }: Container): boolean => state === 'stopped' && exitCode === 0;
@@ -80,7 +80,8 @@ function spreadFix(client: Container, server: Container, all: readonly Container
 
   const words = [...groupBy(placed, ({ node }) => node.name)].map(([host, containers]) => {
     const services = [...new Set(containers.flatMap(({ service }) => service ?? []))].sort();
-    // The host without a list gets the services that no list names, such as finished jobs.
+    // Write the client's host without `=SERVICES` where possible. `spread` then gives it every service that no
+    // argument names, such as finished jobs.
     const takesRest = host === client.node.name && services.every((each) => hostsOf(each).length === 1);
     const names = services.map((each) => commandWord(each, 'SERVICE')).join(',');
     return commandWord(host, 'HOST') + (takesRest ? '' : `=${names}`);

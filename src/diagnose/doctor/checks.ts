@@ -84,7 +84,7 @@ export interface CheckResult extends Pick<Check, 'title' | 'looksAt'> {
 /** The check that shows problems which are not in the catalogue, such as those of a newer agent. */
 const OTHER_PROBLEMS: CheckCode = 'D23';
 
-/** The checks of Raft, the data directory, Docker and DNS. */
+/** The checks that are skipped on a Kubernetes node: those of Raft, the data directory, Docker and DNS. */
 const NOT_FOR_NODES: readonly CheckCode[] = [
   'D10',
   'D11',
@@ -300,7 +300,10 @@ export function examine(record: HostRecord): readonly CheckResult[] {
   return results.map((result) => ({ ...result, findings: result.findings.flatMap(explain) }));
 }
 
-/** The check that shows a problem of `status`. Preconditions are not checked on a host that has an agent. */
+/**
+ * The check under which a problem of `status` is listed. A problem that belongs to a precondition is listed under
+ * OTHER_PROBLEMS, because preconditions are not checked on a host that has an agent.
+ */
 function checkOf({ code }: Problem): CheckCode {
   const check = entryOf(code)?.check;
   return check?.startsWith('D') ? check : OTHER_PROBLEMS;
@@ -326,7 +329,7 @@ function statusProblems(record: HostRecord): readonly Problem[] {
   const reported = record.agent.state === 'running' ? record.agent.status.problems : [];
   const kept = reported.filter(({ code }) => !isReplaced(code));
   const added = (docker ?? []).filter((found) => !kept.some(({ code }) => code === found.code));
-  // For the same finding the agent has better advice, because it knows the containers of other hosts.
+  // Prefer the agent's version of the same finding. Its advice is better, because it knows other hosts' containers.
   const advised = added.map((found) => reported.find(({ text }) => text === found.text) ?? found);
   return [...kept, ...(settings ?? []), ...advised];
 }

@@ -193,7 +193,7 @@ export interface FirewallRecord {
 /** The iptables chains of one address family, by name. `filter` and `raw` are those of the variant that Docker uses. */
 export interface IptablesRecord {
   readonly family: Family;
-  /** What the host lacks of iptables; null if nothing. */
+  /** Why iptables cannot be used on this host (see `IptablesLack`); null if it can. */
   readonly lacks?: 'program' | 'modules' | 'table' | null;
   /**
    * Whether the agent has turned forwarding on, so that the host needs the rules that keep it from routing between its
@@ -204,7 +204,7 @@ export interface IptablesRecord {
   readonly raw: Readonly<Record<string, IptablesChain>>;
   /** The rules with source NAT, of all variants. Left out if there are none. */
   readonly sourceNat?: readonly string[];
-  /** The parsed source NAT of this family, also that in native tables. */
+  /** The parsed source NAT rules of this family, including those in native nftables tables. */
   readonly foreignNat?: HostSourceNat;
   /** The other tables that can drop a packet, also those of the other variant (legacy or nft). */
   readonly others: readonly {

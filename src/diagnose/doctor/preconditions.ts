@@ -1,6 +1,6 @@
 /**
- * The checks that `doctor` adds on a host that is in no cluster: what `init` and `join` need, each by name. A finding
- * has the code of the error that those commands would fail with, where they have one. Pure.
+ * The checks that `doctor` adds on a host that is in no cluster: one for each prerequisite of `init` and `join`. A
+ * finding has the code of the error that those commands would fail with, if there is such an error. Pure.
  */
 import { whyWithoutIptables } from '../../api/firewall-tools.ts';
 import { problem, problemFromError } from '../../api/problems/catalogue.ts';
@@ -16,14 +16,14 @@ export interface PortUse extends WantedPort {
   readonly isTaken: boolean;
 }
 
-/** What the checks know of the host. An error is null if there is none. */
+/** What the checks know of the host. A `UserError` field is null if its check found no error. */
 export interface PreconditionFacts {
   readonly hasNetworkAdmin: boolean;
   /** Whether the kernel has each module; null if it has no list of its modules. */
   readonly modules: Readonly<Record<'vxlan' | 'wireguard', boolean | null>>;
   readonly nft: UserError | null;
   readonly iptables: UserError | null;
-  /** What the host lacks of iptables, and can do without; left out if nothing. */
+  /** Why iptables cannot be used, so that tsflannel will use nftables instead. Otherwise left out. */
   readonly iptablesLacks?: IptablesLack;
   readonly ports: readonly PortUse[];
   readonly iface: UserError | null;

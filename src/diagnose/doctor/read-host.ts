@@ -74,8 +74,8 @@ export async function readHostRecord(given: ReadOptions): Promise<HostRecord> {
   const dataDir = record.agent.state === 'running' ? record.agent.dataDir : undefined;
   if (dataDir === undefined || !missesAgent(record)) return record;
 
-  // Retry with the agent's data directory, but check the result: an agent in a container reports a path of its own
-  // mounts.
+  // Retry with the agent's data directory, but check the result: an agent in a container reports the path as it is
+  // inside that container.
   const ofAgent = await readInDirectories({ ...given, dataDir });
   return missesAgent(ofAgent) ? record : ofAgent;
 }

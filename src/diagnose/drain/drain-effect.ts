@@ -1,6 +1,7 @@
 /**
- * What goes down with a drained host. For each of its running containers, this asks what DNS, service addresses
- * and proxies offer in its place; services/catalog/draining.ts has their rules. Pure.
+ * Computes which names, services and proxy routes are lost with a drained host. For each of its running containers,
+ * it checks whether DNS, service addresses and proxies have a replica to use instead, by the rules in
+ * services/catalog/draining.ts. Pure.
  */
 import type { Container, ContainerNetwork } from '../../api/applications.ts';
 import { addressesOf } from '../../api/connections.ts';
@@ -27,19 +28,19 @@ export interface DrainFacts {
 export interface DrainEffect {
   /** The containers from which replicas take over at least one name, service or route. */
   readonly withdrawn: readonly string[];
-  /** The containers from which replicas do not take over everything. */
+  /** The containers with a name, service or route that no replica takes over, and containers that have none at all. */
   readonly remaining: readonly string[];
   readonly missing: readonly MissingPart[];
   /**
-   * Compose's numbered container names that stop resolving. Few clients use them, so they do not keep a
-   * container in use.
+   * Compose's numbered container names that stop resolving. Few clients use them, so losing such a name does not put
+   * a container in `remaining`.
    */
   readonly numberedNames: readonly string[];
 }
 
 /** One way in which clients find a container. */
 interface Use {
-  /** The DNS name or service name; null for a route of proxies. */
+  /** The DNS name or service name; null for a proxy route. */
   readonly name: MissingPart['names'][number] | null;
   readonly isTakenOver: boolean;
 }
@@ -77,7 +78,7 @@ function missingPart(container: Container, lost: readonly Use[]): MissingPart {
 /** Finds the replicas on other hosts that can take over from a container of the drained host. */
 class Replicas {
   readonly #facts: DrainFacts;
-  /** The names of only those containers that can take over. */
+  /** A DNS directory that lists only the containers that can take over. */
   readonly #directory: Directory;
   readonly #byService: ReadonlyMap<string | undefined, readonly NamedContainer[]>;
   readonly #hiddenFromProxies: ReadonlySet<SharedContainer>;

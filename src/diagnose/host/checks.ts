@@ -70,8 +70,8 @@ function checkAdvertisements({ sysctls }: HostSettings, needs: HostNeeds): reado
 }
 
 /**
- * The problem for closed ports. It is only advisory for handwritten rules, and for ports that only some hosts
- * or paths lack, because the administrator may want that.
+ * The problem for ports that the host's firewall closes. It is only advisory if a handwritten rule closes them, or if
+ * they are closed only to some hosts or on some paths, because the administrator may want that.
  */
 export function checkFirewall({ isClosedToAll, ...closed }: FirewallFinding): Problem {
   const isFault = isClosedToAll && closed.obstacle.kind !== 'rule';

@@ -1,6 +1,7 @@
 /**
- * Finds what this host's firewall drops of its own packets to a peer: the probes, the tunnel's packets, and the agent's
- * connections. The packets of containers are forwarded, and do not meet these rules. Only certain drops count. Pure.
+ * Finds the firewall rules that drop this host's own packets to a peer: the probes, the tunnel's packets, and the
+ * agent's connections. The packets of containers are forwarded, and do not meet these rules. A rule counts only if it
+ * is certain to drop the packet. Pure.
  */
 import type { PathKind } from '../../api/path-kinds.ts';
 import type { Accept, ClosedOutput, OutgoingDrop, Purpose } from '../../api/problems/closed-output.ts';
@@ -82,7 +83,7 @@ export function tunnelDrops(
   const packet = { ...way, protocol: 'udp', sourcePort: tunnelSourcePort(tunnel), port, state } as const;
   const incoming = { ...packet, src: way.dst, dst: way.src, in: way.out, out: null };
   const ruleset = rules.get(ipFamily(way.dst));
-  // WireGuard's replies pass a firewall that drops new packets.
+  // Incoming packets are checked only for VXLAN, because WireGuard's replies pass a firewall that drops new packets.
   const dropsIn = ruleset && !isEncrypted ? findDrops(ruleset, ['prerouting', 'input'], incoming) : [];
   return {
     tunnel: certainDrops(rules, 'tunnel', packet, { to: way.range, port }),

@@ -17,7 +17,7 @@ const UNUSED_PORT = 9;
 const NAMED_SOURCES_MAX = 64;
 
 export interface FirewallFinding extends ClosedPorts {
-  /** Whether no other host reaches one of the ports, and this host cannot do without it. */
+  /** Whether a port that this host cannot do without is closed to all other hosts. */
   readonly isClosedToAll: boolean;
 }
 
@@ -62,7 +62,7 @@ export function findClosedPorts(
   }));
 }
 
-/** The ports that other hosts need, without those that this program was found to close to any of them. */
+/** The ports that other hosts need, except those that the firewall `program` was found to close to any host. */
 export function openPorts(
   program: FirewallProgram,
   inbound: readonly InboundTraffic[],
@@ -86,7 +86,7 @@ function closuresOf(inbound: InboundTraffic, port: Port, facts: FirewallFacts): 
   if (rules === undefined) return [];
   const link = isTransit ? undefined : facts.linkSubnets.find((subnet) => isSharedLink(subnet, to));
   const isAlone = senders.length === 0;
-  // The first host to join is probably on the same link.
+  // With no other hosts yet, test with this host's own address: the first to join is probably on the same link.
   const examined: readonly Sender[] = isAlone ? [{ ip: to, range: null }] : senders;
   const bySender = examined.map(({ ip, range }) => {
     const from = link !== undefined && cidrContains(link, ip) ? link : range;
@@ -136,14 +136,17 @@ function dropsByDefault(rules: Ruleset, rule: string, packet: Packet): boolean {
   return certainDrops(rules, unrelated).some((drop) => drop.rule === rule);
 }
 
-/** Whether the firewall opens this very port to some addresses. Those are then taken for the hosts that will join. */
+/**
+ * Whether the firewall opens this port specifically to some source addresses. Those addresses are then assumed to
+ * belong to the hosts that will join.
+ */
 function isOpenToChosenHosts(rules: Ruleset, drop: Drop, packet: Packet): boolean {
   return admittedSources(rules, drop, packet).some((src) =>
     isDroppedAlike(rules, drop, { ...packet, src, port: UNUSED_PORT }),
   );
 }
 
-/** The senders that the drop's firewall names, and from which it would not drop the packet. */
+/** The source addresses that rules in the table of `drop` name, and from which that table would not drop the packet. */
 function admittedSources(rules: Ruleset, drop: Drop, packet: Packet): readonly Ip[] {
   return namedSources(drop.base)
     .flatMap((source) => parseIp(source.replace(/[/-].*/, '')) ?? [])
@@ -152,7 +155,7 @@ function admittedSources(rules: Ruleset, drop: Drop, packet: Packet): readonly I
     .filter((src) => !isDroppedAlike(rules, drop, { ...packet, src }));
 }
 
-/** Whether the firewall that has this drop also drops the packet. */
+/** Whether the table that contains the given drop rule also drops `packet`. */
 function isDroppedAlike(rules: Ruleset, { base }: Drop, packet: Packet): boolean {
   return certainDrops(rules, packet).some((drop) => drop.base.label === base.label);
 }

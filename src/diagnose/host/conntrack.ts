@@ -27,7 +27,7 @@ export function conntrackProblems(usage: ConntrackUsage | null): readonly Proble
   return [problem('conntrack-nearly-full', { limit, percent: WARNING_SHARE * 100 })];
 }
 
-/** The fault of an examined host whose table is full; null for any other. */
+/** The `conntrack-full` fault for an examined host; null unless its table is known to be full. */
 export function conntrackFault(view: HostView | null): Extract<PeerFault, { kind: 'conntrack-full' }> | null {
   if (view?.conntrack === undefined || !isConntrackFull(view.conntrack)) return null;
   return { kind: 'conntrack-full', host: view.host, limit: view.conntrack.limit };

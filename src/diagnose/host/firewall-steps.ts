@@ -32,7 +32,7 @@ export async function readFirewallSteps(
     const missingPolicy = missingFirewalldPolicy(rules, config, family, runtime.name);
     return [...closedPorts, ...missingPolicy].map((found) => inTermsOf(runtime, found));
   } catch (error) {
-    // The agent reports a failing tool itself.
+    // Skip the firewalld check if the rules cannot be read. The agent reports a failing firewall tool itself.
     if (error instanceof TsflannelError) return closedPorts;
     throw error;
   }

@@ -1,6 +1,7 @@
 /**
- * Finds where forwarding is off, which probes do not notice because they end at the host. In IPv4 the kernel goes by the
- * setting of the interface on which a packet arrives, so a tunnel needs none on the uplink below it. Pure.
+ * Finds where IP forwarding is off. Probes do not notice that, because they end at the host. In IPv4 the kernel
+ * uses the setting of the interface on which a packet arrives, so the uplink below a tunnel needs no forwarding.
+ * Pure.
  */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';

@@ -28,7 +28,7 @@ export interface HostNeeds {
   readonly areUplinksAssumed?: true;
   readonly devices: readonly NeededDevice[];
   readonly inbound: readonly InboundTraffic[];
-  /** The interfaces of the IPv4 paths in use. */
+  /** The interfaces through which IPv4 traffic is currently routed to peers. */
   readonly peerIfaces?: readonly string[];
   /** The cluster's bridges that have containers. */
   readonly bridges?: readonly string[];

@@ -30,7 +30,7 @@ export interface DeviceSettings {
   readonly macPolicy: string | null;
 }
 
-/** An active firewall program. The support bundle publishes this shape. */
+/** An active firewall program. These fields are part of the support bundle's published format. */
 interface FirewallSettings {
   readonly program: FirewallProgram;
   readonly open: readonly OpenPorts[];
@@ -75,7 +75,7 @@ async function activeFirewalls(files: HostFiles): Promise<readonly FirewallProgr
   return programs;
 }
 
-/** Whether this process runs in the network namespace of the host, which is that of its first process. */
+/** Whether this process runs in the host's network namespace, that is, in the same one as PID 1. */
 async function sharesHostNetwork(files: HostFiles): Promise<boolean> {
   return (await files.networkNamespace('1')) === (await files.networkNamespace('self'));
 }

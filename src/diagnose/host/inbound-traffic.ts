@@ -32,7 +32,7 @@ export interface InboundTraffic extends Pick<Opening, 'isTransit' | 'ports'> {
 
 /**
  * The traffic that this host has to accept, with the agents' packets first. `expected` has the addresses of `init
- * --peers`, which count until a host has joined.
+ * --peers`, which are taken as the senders until another host has joined.
  */
 export function inboundTrafficOf(
   snapshot: LeaseSnapshot<NetworkConfig>,

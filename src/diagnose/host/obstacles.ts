@@ -60,7 +60,8 @@ function zoneRules(base: BaseChain, chain: string, seen: Set<string>): readonly 
     const target = targetOf(rule);
     if (FIREWALLD_DISPATCH.test(target)) return zoneRules(base, target, seen);
     const [, prefix = '', zone] = FIREWALLD_CHAIN.exec(target) ?? [];
-    // A zone also has a chain for forwarded packets, which a policy for the host lacks. firewalld 0.8 calls it FWDI.
+    // Tell a zone from a policy for the host: only a zone also has a chain for forwarded packets (FWD, or FWDI in
+    // firewalld 0.8).
     const isZone = ['FWD', 'FWDI'].some((kind) => base.rulesOf(`${prefix}${kind}_${zone}`) !== undefined);
     return zone !== undefined && isZone ? [{ ...rule, zone }] : [];
   });

@@ -24,7 +24,7 @@ export interface ClusterRange {
   readonly own: readonly Cidr[];
   /** The other hosts' parts that this host can reach. In a named network, that takes `--host-access`. */
   readonly reachable: readonly Cidr[];
-  /** The parts that this host may have reached until its access ended. Idle sockets outlast the access. */
+  /** The parts that this host may have reached before it lost `--host-access`. Idle sockets to them may still exist. */
   readonly formerlyReachable: readonly Cidr[];
 }
 
@@ -86,8 +86,9 @@ export interface AddressUses {
 export function rangeOverlaps(ranges: readonly ClusterRange[], found: AddressUses): readonly Problem[] {
   return ranges.flatMap((cluster) => {
     const { range, name, bridges, own, reachable } = cluster;
-    // A foreign route to exactly a peer's subnet is the problem `foreign-route`. A summary route around the shared network,
-    // such as 10.0.0.0/8, is common and names nothing inside it; `doctor` lists it as `network-covered`.
+    // Two kinds of route are reported elsewhere. A foreign route to exactly a peer's subnet is the problem
+    // `foreign-route`. A summary route around the shared network, such as 10.0.0.0/8, is common and does not show
+    // that any address inside it is in use; `doctor` lists it as `network-covered`.
     const isForeign = (used: OccupiedRange): boolean =>
       (name === null ? cidrCovers(range, used.range) : cidrsOverlap(range, used.range)) &&
       !bridges.includes(used.iface ?? '') &&

@@ -22,8 +22,8 @@ export interface FirewallReader extends Pick<System, 'networkInterfaces'> {
 }
 
 /**
- * Finds the ports that are closed to other hosts; none if the rules cannot be read, which the agent reports
- * by itself.
+ * Finds the ports that are closed to other hosts. Returns none if the rules cannot be read; the agent reports that
+ * failure separately.
  */
 export async function readClosedPorts(
   inbound: readonly InboundTraffic[],
@@ -43,8 +43,8 @@ export async function readClosedPorts(
 }
 
 /**
- * Writes the entries of firewalld's ipsets into its rules, because a zone's sources may be in a set, whose
- * elements the listing lacks.
+ * Replaces each ipset in firewalld's rules by its entries. A zone's sources may be in an ipset, and the listed rules
+ * show only its name.
  */
 async function withIpsets(rules: Ruleset, files: HostFiles): Promise<Ruleset> {
   const isOfFirewalld = ({ table }: NftChain): boolean => table === FIREWALLD_TABLE;

@@ -47,15 +47,15 @@ export class HostSettingsWatch extends PeriodicCheck {
   }
 
   /**
-   * Takes note that firewall rules or sysctls have changed. Checks again soon if forwarding was switched, or if ports
-   * are closed, so that the warning ends when the user has opened them.
+   * Handles a change of firewall rules or sysctls. Checks again soon if IP forwarding was turned on or off, or if ports
+   * are reported as closed, so that the warning ends when the user has opened them.
    */
   noteRuleChange(): void {
     if (this.#isStarted) this.#forwardingWorker.wake(RECHECK_MS);
     if (this.problems.some(({ code }) => Object.hasOwn(CLOSED_PORT_PROBLEMS, code))) this.wake(RECHECK_MS);
   }
 
-  /** The closed ports, from a check that runs now, so that `problems` has the same ports. */
+  /** Runs a check now and returns the closed ports, so that they agree with the ports in `problems`. */
   async readClosedPorts(): Promise<readonly ClosedPorts[]> {
     await this.recheck();
     return this.#closedPorts;
@@ -67,8 +67,8 @@ export class HostSettingsWatch extends PeriodicCheck {
   }
 
   /**
-   * Wakes the check if forwarding was switched. It reads only sysctls, because a whole check also evaluates
-   * the firewall.
+   * Triggers a full check if IP forwarding was turned on or off. Reads only sysctls, which is cheaper than a full check
+   * with its evaluation of the firewall.
    */
   async #compareForwarding(): Promise<void> {
     const needs = await this.#options.needs();

@@ -9,7 +9,7 @@ const MODULE = 'deploy/selinux/tsflannel.cil';
 const MODULE_DOMAIN = 'unconfined_service_t';
 
 /**
- * The problem of a store that has kept too few descriptors, if it has. `domain` is the agent's SELinux type,
+ * Reports a problem if the store has kept fewer descriptors than were offered. `domain` is the agent's SELinux type,
  * or null unless SELinux is enforcing.
  */
 export function storeProblems(

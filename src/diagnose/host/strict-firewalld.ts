@@ -77,9 +77,9 @@ function natPorts(port: ForwardedPort, nodeId: NodeId): readonly PortRange[] {
 }
 
 /**
- * The problem of service addresses that firewalld rejects. Only the administrator knows the ports of services, so the
- * advice is to add a firewalld forward port to an unused service address for each. If one such rule exists, all ports
- * are taken to be permitted.
+ * Reports the networks whose service addresses firewalld rejects. Only the administrator knows the ports of services,
+ * so the advice is to permit each port with a firewalld forward-port rule for an unused service address. If one such
+ * rule exists, all ports are assumed to be permitted.
  */
 function serviceProblems(
   hook: StrictHook | null,

@@ -6,7 +6,7 @@ import { bridgeRanges, type Interfaces } from '../../lib/net/bridges.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
 import type { EngineNetwork } from '../../runtime/engine/engine.ts';
 
-/** The names that Docker and Podman give their bridges, which stay while the runtime is stopped. */
+/** Matches the names of Docker's and Podman's bridges. This works even while the runtime is stopped. */
 const RUNTIME_BRIDGE = /^(docker0|docker_gwbridge|br-[\da-f]{12}|podman\d+)$/;
 
 export interface RoutedPeer extends PeerAddress {
@@ -30,7 +30,10 @@ export function coveringNetworks(
   });
 }
 
-/** Whether a bridge also has a NIC or a virtual machine, as that of a Docker network may. Hosts can then be on it. */
+/**
+ * Whether a bridge has a port other than a veth, such as a NIC or a virtual machine. Other hosts may really be
+ * reachable through such a bridge, even if it belongs to a Docker network.
+ */
 function leadsToMachines(bridge: string, { links }: Interfaces): boolean {
   const index = links.find(({ name }) => name === bridge)?.index;
   return links.some(({ master, kind }) => master === index && kind !== 'veth');

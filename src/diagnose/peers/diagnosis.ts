@@ -28,7 +28,7 @@ export interface EndEvidence {
   readonly seenAt: Ip | null;
   /** How the host treats probes and the tunnel; null if it did not say. */
   readonly view: HostView | null;
-  /** The ports that its firewall closes. Known only of this host, if it drops the tunnel's packets. */
+  /** The ports that the host's firewall closes. Known only for the local host, if it drops the tunnel's packets. */
   readonly closedPorts?: readonly ClosedPorts[];
 }
 
@@ -81,7 +81,10 @@ export function isCutOff(paths: PathsToPeer): boolean {
 
 type End = PathEnd & EndEvidence;
 
-/** A fault that keeps packets for the peer from leaving this host. An interface that is down has no routes either. */
+/**
+ * A fault that keeps packets for the peer from leaving this host. The link state is checked before the route, because
+ * an interface that is down has no routes either.
+ */
 function attachmentFault({ here, there, isUnrouted, evidence }: Outage): PeerFault | null {
   const uplink = evidence?.here.view?.uplink;
   if (uplink?.up === false) return { kind: 'link-down', host: here.host, iface: uplink.name };
@@ -90,8 +93,8 @@ function attachmentFault({ here, there, isUnrouted, evidence }: Outage): PeerFau
 }
 
 /**
- * A fault in this host's rules for its own packets. If they drop only the probes, the lack of replies proves nothing, so
- * another fault needs evidence of its own.
+ * A fault in this host's firewall rules for outgoing packets. If the rules drop only the probes, the lack of replies
+ * proves nothing, so any other fault is reported only with evidence that needs no probe.
  */
 function outgoingFault(outage: Outage): PeerFault | null {
   const { here, there, tunnel, outgoing } = outage;
@@ -163,8 +166,9 @@ function haveAgentsProbed({ here, there }: PeerEvidence): boolean {
 }
 
 /**
- * Whether a closed tunnel port explains the outage even if the peer is down as well. Otherwise the port may always have
- * been closed: the direct path does not need it, and WireGuard's replies pass a stateful firewall.
+ * Whether traffic to the peer needs an open tunnel port, so that a closed port explains the outage even if the peer
+ * is down as well. In other cases the port may always have been closed without harm: the direct path does not need
+ * it, and WireGuard's replies pass a stateful firewall.
  */
 function needsOpenPort({ paths, tunnel }: Outage): boolean {
   return paths.direct?.state === 'impossible' && tunnel?.isEncrypted === false;

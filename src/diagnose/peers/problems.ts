@@ -80,15 +80,15 @@ function reachability(peer: AgentPeerState, ownFault: PeerFault | null): Problem
 }
 
 /**
- * Finds an L2 that drops the jumbo frames of this host. The routes of containers adapt to that, but a switch sends no
- * ICMP error, so the host's own connections stall.
+ * The problem of a layer 2 network that drops this host's jumbo frames. The routes of containers adapt to the path
+ * MTU, but a switch sends no ICMP error, so the host's own connections stall.
  */
 function jumboFrames(
   { node: { iface }, linkMtu }: AgentState,
   { name, direct }: AgentPeerState,
 ): Problem | null {
   if (iface === null || linkMtu === null || linkMtu <= ETHERNET_MTU) return null;
-  // A path that is up has a reason only if it carries less than both interfaces allow.
+  // On a path that is up, `reason` is set only if the path MTU is below what both interfaces allow.
   if (direct?.state !== 'proven' || direct.reason === null || direct.mtu === null) return null;
   return problem('mtu-mismatch', { iface, linkMtu, pathMtu: direct.mtu, to: name });
 }

@@ -24,7 +24,7 @@ export interface AgentRaftState {
 /** What the voters report about their connections. */
 export interface VotingState {
   readonly failureTolerance: number;
-  /** Set if the tolerance is lower only because a change of the voters is incomplete. */
+  /** Set if the failure tolerance is reduced only because a change of the voters is incomplete. */
   readonly limitedByChange?: true;
   /** The names of each pair of running voters without a session. */
   readonly disconnected: readonly (readonly string[])[];
@@ -35,7 +35,7 @@ export interface VotingState {
 export interface BlockedHost extends NodeRef {
   readonly address: string;
   readonly port: number;
-  /** The host's role. `requested`: a learner that a user wants to vote. */
+  /** The host's role. `requested`: a learner that a user has asked to promote to voter. */
   readonly role: 'voter' | 'requested' | 'learner';
   readonly from: readonly string[];
 }

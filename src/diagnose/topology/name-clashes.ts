@@ -21,8 +21,8 @@ interface Holder {
 }
 
 /**
- * The container of the client's own project that has a name, if the runtime resolves that name only to other
- * containers on an earlier network.
+ * The container in the client's own project that is called `name`, if it is shadowed: the runtime resolves `name`
+ * only to containers outside the project, on a network that it searches first.
  */
 export function shadowedHolder(
   topology: Topology,
@@ -36,7 +36,7 @@ export function shadowedHolder(
   return topology.holdersOf(client, name).find(isRelative);
 }
 
-/** The clashes in which a name leads a container of this host to a neighbour on `network`. */
+/** The clashes in which a container of this host resolves a name to the wrong local container on `network`. */
 export function nameClashes(
   topology: Topology,
   network: NetworkWithSlice,

@@ -40,8 +40,8 @@ function egressProblems(bypasses: readonly Bypass[]): readonly Problem[] {
 }
 
 /**
- * The warning about `allow-from` labels that neighbours on a local network get past. The policy feature reports such
- * bypasses on the cluster's networks.
+ * The warning about `allow-from` labels that containers on a shared host-local network can bypass. Bypasses on the
+ * cluster's networks are reported by the policy feature instead.
  */
 function labelProblems({ endpoints }: Topology, bypasses: readonly Bypass[]): readonly Problem[] {
   const ways = bypasses.filter(({ kind }) => kind === 'network');

@@ -15,7 +15,7 @@ import type { Endpoint, Topology } from './topology.ts';
 
 /** The egress restriction for the packets that a container sends on one of its networks. */
 export interface EgressLimit {
-  /** The network whose `--egress` applies. Its limit may be only audited. */
+  /** The network whose `--egress` applies. The mode may be `audit`, which blocks nothing. */
   readonly network: Restrictions & Pick<NamedNetwork, 'id' | 'name'>;
   /**
    * The project whose exceptions count. All containers on a project's bridge have the exceptions of that
@@ -52,8 +52,8 @@ export function usesHostNetwork({ containers, networks }: Topology, container: E
 }
 
 /**
- * The projects that are on the network on any host, and have a bridge here that would be restricted if they were added
- * to `--egress-projects`.
+ * The Compose projects that are missing from `--egress-projects`: they have a container on `network` on some host,
+ * and a bridge of their own on this host, which would be restricted if they were listed.
  */
 export function unlistedProjects(
   topology: Topology,

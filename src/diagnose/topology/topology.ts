@@ -33,7 +33,7 @@ export interface Endpoint {
   /** The named network; null if `kind` is not `named`. */
   readonly named: NetworkWithSlice | null;
   readonly addresses: readonly [Ip, ...Ip[]];
-  /** The names that the runtime resolves to it on this network, in lower case. */
+  /** The names that the runtime resolves to the container on this network, in lower case. */
   readonly names: readonly string[];
   /** The values of `--link`, as `name:alias`. */
   readonly links: readonly string[];
@@ -110,7 +110,7 @@ export class Topology {
     return { endpoint, source, isOnLink: onLink !== undefined };
   }
 
-  /** The endpoints that have a name, plain or as NAME.NETWORK, on any network of a container. */
+  /** The endpoints on the networks of `container` that have `name`, as a link alias, a plain name or NAME.NETWORK. */
   holdersOf(container: EngineContainer, name: string): readonly Endpoint[] {
     const own = this.endpointsOf(container);
     const linked = own.flatMap(({ network, links }) => this.#holdersOn(network, linkTarget(links, name)));
@@ -121,8 +121,8 @@ export class Topology {
   }
 
   /**
-   * What the runtime responds to a container's query: the holders on the first network that has any. Only if
-   * there are none does the cluster's DNS get the query.
+   * The endpoints to which the runtime resolves `name` for a container. Docker uses only the first network that has
+   * the name. The cluster's DNS gets the query only if the result is empty.
    */
   resolve(container: EngineContainer, name: string): readonly Endpoint[] {
     const holders = this.holdersOf(container, name);

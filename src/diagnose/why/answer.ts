@@ -112,7 +112,10 @@ function answerAttempt(observations: Observations, attempt: Attempt): WhyAnswer 
   return { facts, conclusion, name, ...(listeners && { listeners }) };
 }
 
-/** The first answer that fails, with the addresses that work; the first answer if all work. */
+/**
+ * The first failing answer, with the addresses of the working answers added to its facts. If all work, the first
+ * answer.
+ */
 function worstOf(answers: readonly WhyAnswer[]): WhyAnswer | undefined {
   const failed = answers.find(({ conclusion }) => conclusion.kind !== 'works');
   const working = answers

@@ -31,7 +31,7 @@ const BEFORE_EGRESS: readonly string[] = [
   'network-unavailable',
 ];
 
-/** The conclusions that rest on the lack of a response to this host's test, or on its refusal. */
+/** The conclusions that are drawn when this host's probe gets no response or is refused. */
 const FROM_FAILED_TEST: readonly string[] = ['unknown', 'container-silent', 'port-closed', 'port-filtered'];
 
 export function concludeAttempt(origin: Origin, attempt: Attempt): Conclusion {
@@ -55,9 +55,9 @@ export function concludeAttempt(origin: Origin, attempt: Attempt): Conclusion {
 }
 
 /**
- * What the agent has to gather for an attempt. A container's probe that is known to fail would only take time, and be
- * recorded as a denial. But before the advice is to permit a TCP connection, the listening sockets should show that a
- * server would accept it.
+ * The evidence that the agent has to gather for an attempt. A container's probe that is known to fail is skipped: it
+ * would only take time, and be recorded as a denial. If isolation or a policy is the obstacle, the listening sockets
+ * are read instead, to check that a server would accept the TCP connection before `why` advises permitting it.
  */
 export function neededEvidence(origin: Origin, attempt: Attempt): 'probes' | 'listeners' | 'none' {
   const obstacle = obstacleTo(origin, attempt);
@@ -100,7 +100,7 @@ function consideringOutput({ facts, droppedTest = [] }: Attempt, probed: Conclus
   return INCONCLUSIVE.testDropped(facts.host, facts.ip, first, acceptAdvice(drops));
 }
 
-/** Explains a failed probe by this host's bridge for the network of the address. */
+/** Blames a failed probe on this host's bridge for the target's network, if that bridge is broken. */
 function consideringBridge(host: HostState, { way }: Attempt, probed: Conclusion): Conclusion {
   if (probed.kind === 'works' || way.kind !== 'cluster' || way.subnet === null) return probed;
   const fault = bridgeFaultAt(host.brokenBridges, cidrBase(way.subnet));
@@ -179,8 +179,8 @@ function forwardingDenial(
 }
 
 /**
- * Adds to a denial that the project's own networks stay open, so that it is not taken as proof that the whole
- * project is confined.
+ * Adds a note to an egress denial if the sender's Compose project is not in `--egress-projects`: the project's own
+ * networks stay open, so the denial does not prove that the whole project is confined.
  */
 function withOpenNetworks(denial: Conclusion, { topology, route }: WayOf<'forwarding'>): Conclusion {
   const { named } = route.endpoint;

@@ -47,7 +47,7 @@ import { absentHost, multicast, unresolvedHost } from './target-causes.ts';
 type Cause = (facts: GatheredFacts) => Conclusion | null;
 
 const CAUSES: readonly Cause[] = [
-  // What no sender reaches
+  // Targets that no sender can reach
   multicast,
   absentHost,
   // The sender
@@ -170,8 +170,8 @@ function outsideForHost(facts: GatheredFacts): Conclusion | null {
 }
 
 /**
- * The conclusion if the client's agent cannot tell its route. An agent of 0.4.0, or one that cannot read its
- * runtime, knows only the cluster's networks.
+ * The conclusion if the client's agent cannot determine the client's route. An agent of version 0.4.0, or one that
+ * cannot query its container runtime, knows only the cluster's networks.
  */
 function unknownRoute(facts: GatheredFacts): Conclusion | null {
   const { index, target, targetHost, client, answer } = facts;
@@ -187,8 +187,8 @@ function unknownRoute(facts: GatheredFacts): Conclusion | null {
 }
 
 /**
- * The conclusion for a neighbour's name that does not resolve. Only the sender's host knows the aliases on its
- * local networks, so the list of containers would mislead.
+ * The conclusion if the name of a container that shares a network with the sender does not resolve. It relies on the
+ * sender's host, because the list of containers lacks the aliases on that host's local networks.
  */
 function unresolvedNeighbour({ target, answer }: GatheredFacts): Conclusion | null {
   if (answer === null) return null;
@@ -276,8 +276,8 @@ function nameForHost(facts: GatheredFacts): Conclusion | null {
 }
 
 /**
- * The conclusion for a host's name and a client that has only internal networks. A DNS server would only give
- * it an address to which it has no route.
+ * The conclusion if the target is a host's name that does not resolve, and the client has only internal networks. DNS
+ * is not blamed, because the client would have no route to the host's address anyway.
  */
 function hostBeyondInternal(facts: GatheredFacts): Conclusion | null {
   const { target, targetHost, client } = facts;
@@ -336,7 +336,9 @@ function isNobody(facts: GatheredFacts): boolean {
   return isUnresolved(facts) && facts.meant === undefined && facts.targetHost === undefined;
 }
 
-/** The agent's conclusion if the sender has lost its network, because no other name would then help. */
+/**
+ * Keeps the agent's conclusion if the sender has lost its network, because advice to use another name would not help.
+ */
 function cutOffSender(facts: GatheredFacts): Conclusion | null {
   const isMisplaced = facts.client?.networks.some(({ outsideSlice }) => outsideSlice !== undefined);
   const isCutOff =
@@ -355,7 +357,10 @@ function shadowedName(facts: GatheredFacts): Conclusion | null {
   return { ...answer.conclusion, fix: exactNameAdvice(`${target}.${own.network}`) };
 }
 
-/** Replaces the fix if the name of a missing dependency leads to another application, which must stay closed. */
+/**
+ * Replaces the fix if the target is a dependency that the client's project lacks, and its name resolves to another
+ * application. That application must not be opened to the client.
+ */
 function strayDependency(facts: GatheredFacts): Conclusion | null {
   const { target, answer } = facts;
   if (answer?.conclusion.kind !== 'cause' || strayDependencyText(facts) === null) return null;
@@ -363,8 +368,8 @@ function strayDependency(facts: GatheredFacts): Conclusion | null {
 }
 
 /**
- * Corrects the conclusion if the name leads to another project, although the client's project has it on
- * another host, or on a container that is down.
+ * Corrects the conclusion if the name resolves to another project, although the client's project has a container of
+ * that name, which is on another host or down.
  */
 function nameOfOtherProject(facts: GatheredFacts): Conclusion | null {
   const { index, target, client, answer } = facts;
@@ -451,8 +456,8 @@ function containerState(facts: GatheredFacts): Conclusion | null {
 }
 
 /**
- * The conclusion if an end shares its MAC with another container. Each probe then reaches one of the two by
- * chance, so its result means nothing.
+ * The conclusion if the client or the server shares its MAC with another container. Each probe then reaches one of
+ * the two containers by chance, so its result means nothing.
  */
 function sharedMac(facts: GatheredFacts): Conclusion | null {
   const { client, answer } = facts;
@@ -471,7 +476,7 @@ function detachedEnd(facts: GatheredFacts): Conclusion | null {
   const { client, answer } = facts;
   if (answer === null) return null;
   const { ip, from, owner, here, ping } = answer.facts;
-  // The probes come from the host, and so succeed without the sender.
+  // The probes come from the host, so they succeed even if the sender is detached from its bridge.
   const isSenderAbsent =
     owner.kind === 'peer' && here?.presence === 'absent' && answer.conclusion.kind === 'works';
   if (isSenderAbsent && from !== null && isRunningAt(client, from)) return detachedContainer(client, from);

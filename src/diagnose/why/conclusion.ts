@@ -27,7 +27,7 @@ import { conntrackFault, isConntrackNearlyFull } from '../host/conntrack.ts';
 export function conclude(facts: WhyObservations, outage: PeerFault | null = null): Conclusion {
   const { host, here, there } = facts;
   const views = [here, there?.kind === 'view' ? there.view : null].filter((view) => view !== null);
-  // A full table drops packets at random, so no test proves anything else.
+  // Report a full conntrack table first: it drops packets at random, which makes all other tests unreliable.
   const [fullTable] = views.flatMap((view) => conntrackFault(view) ?? []);
   if (fullTable !== undefined) return peerConclusion(fullTable, host);
   const conclusion = concludeByOwner(facts, outage);
@@ -199,7 +199,7 @@ function firewallFault({ port }: WhyObservations, place: Place, view: HostView):
 function unclearRule(host: string, view: HostView): Conclusion | null {
   const rule = [view.out.ruling, view.in.ruling].find(({ verdict }) => verdict === 'unsure')?.rule;
   if (rule != null) return INCONCLUSIVE.unclearRule(host, rule);
-  // A packet without a route is not evaluated at all.
+  // Skip packets without a route: their verdict is `unknown` only because the rules were not evaluated.
   const isUnread = [view.out, view.in].some(
     ({ route, ruling }) => route !== null && ruling.verdict === 'unknown',
   );

@@ -14,8 +14,8 @@ import { placementAdvice } from '../connections/separation.ts';
 import { allAddressesOf, examinedContainer, type GatheredFacts } from './gathered-facts.ts';
 
 /**
- * Extends the advice to put the client and `server` on a common network, with a known fault of the server or the name
- * to use. Other conclusions are returned unchanged.
+ * Extends a conclusion that advises putting the client and `server` on a common network: adds a known fault of the
+ * server, or else the name to use there. Other conclusions are returned unchanged.
  */
 export function completeJoinAdvice(
   conclusion: Conclusion,
@@ -33,7 +33,7 @@ export function completeJoinAdvice(
   return isLasting ? conclusion : { ...conclusion, fix: `${conclusion.fix} Use the name ${server.name}.` };
 }
 
-/** What is known without a probe to keep the examined container from accepting the connection. */
+/** A fault that keeps the examined container from accepting the connection and is known without a probe; else null. */
 export function serverFault(facts: GatheredFacts): Conclusion | null {
   const { index, answer, port } = facts;
   const server = examinedContainer(facts);

@@ -1,4 +1,4 @@
-/** What the list of containers adds to `why`: the mistakes in an application's own set-up. Pure. */
+/** Finds the mistakes in an application's own set-up for `why`, from the list of containers. Pure. */
 
 import type { Container } from '../../api/applications.ts';
 import { cause, unknown } from '../../api/problems/conclusions.ts';
@@ -12,8 +12,8 @@ import { clusterNetworkOf, outsideCluster, usesHostNetwork } from '../connection
 import { DOCKER_DNS } from './sender-lookup.ts';
 
 /**
- * The conclusion for localhost as the target. `source` is the sender as it was given, and `client` the owner of
- * its network.
+ * The conclusion if the target is localhost. `source` is the sender as the user gave it, and `client` is the
+ * container that owns the sender's network namespace.
  */
 export function loopbackConclusion(
   index: ContainerIndex,

@@ -99,8 +99,8 @@ function failureText({ name, result }: TargetConnection): string {
 }
 
 /**
- * The conclusion for a port of which the host forwards only the other protocol. `ofAddress` is the conclusion about the
- * host's own port.
+ * The conclusion for a port that the host forwards only for the other protocol (UDP instead of TCP, or the reverse).
+ * `ofAddress` is the conclusion about that port on the host itself.
  */
 export function concludeOtherProtocol(
   { entry, status }: PortExamination,

@@ -1,6 +1,6 @@
 /**
- * The conclusion about a container's packets that do not stay on a network of the cluster: those to a
- * neighbour on a local network, to its host, or through its gateway. Pure.
+ * The conclusion of `why` for a container's packets that do not stay on a cluster network: packets to a neighbour on a
+ * local network, to the container's host, or through the container's gateway. Pure.
  */
 import { CAUSES, INCONCLUSIVE, works } from '../../api/problems/conclusions.ts';
 import { NETWORK_CAUSES, NETWORK_INCONCLUSIVE } from '../../api/problems/network-conclusions.ts';
@@ -16,7 +16,7 @@ export interface ForwardingPath {
   readonly kind: 'bridged' | 'host' | 'published' | 'forwarded';
   /** The container of this host that would get the packet. */
   readonly receiver: Endpoint | undefined;
-  /** The runtime's network that has the address in its subnet, and to which the host routes it. */
+  /** The runtime's network whose subnet contains the destination, if the host routes the packet to that network. */
   readonly entered?: EngineNetwork | undefined;
   /** The verdict of other programs' firewall rules, Docker's among them. */
   readonly firewall: Evaluation;
@@ -59,7 +59,7 @@ export function concludeForwarding(facts: WhyObservations, path: ForwardingPath)
     );
   if (!isReached) return NETWORK_INCONCLUSIVE.noReplyThrough(host, ip, network);
 
-  // The probe comes from the host, and so does not meet the rules for a container's packets.
+  // A successful probe is not enough: it comes from the host, and so bypasses the rules for a container's packets.
   if (firewall.rule !== null) return INCONCLUSIVE.unclearRule(host, firewall.rule);
   if (firewall.verdict !== 'pass') return INCONCLUSIVE.unreadableRules(host);
   const result = port === undefined ? 'replies to pings' : `accepts connections to TCP port ${port.number}`;

@@ -18,7 +18,7 @@ export interface Question {
   readonly protocol: 'tcp' | 'udp';
   /** The value of `--from`. */
   readonly source: string | null;
-  /** The container that `source` means, or the owner of its network. */
+  /** The container that owns the network namespace of `sender`: `sender` itself, unless it is a sidecar. */
   readonly client: Container | undefined;
   /** The container that `source` means, even if it is a sidecar. */
   readonly sender: Container | undefined;
@@ -27,7 +27,7 @@ export interface Question {
 }
 
 export interface GatheredFacts extends Question {
-  /** What the sender's host has found. Null if there was no address to examine. */
+  /** The result of examining the target on the sender's host. Null if there was no address to examine. */
   readonly answer: WhyAnswer | null;
   /** The host that the target is a name or an address of. */
   readonly targetHost: string | undefined;
@@ -50,7 +50,7 @@ export function containerMeant(
   return holders.find(({ project, removed }) => project === client.project && !removed) ?? nearest;
 }
 
-/** The container whose own name the target is, unless the client's application has that name for a service. */
+/** The container whose name or id is `target`. Undefined if the client's application uses that name for a service. */
 export function containerNamed(
   index: ContainerIndex,
   target: string,
@@ -98,7 +98,7 @@ export function isSenderItself({ source, target }: Question): boolean {
   return source !== null && (ip === undefined ? target === 'localhost' : isLoopback(ip));
 }
 
-/** The container of the target host that publishes the examined port, and its own port. */
+/** The container on the target host that publishes the examined port, and the container port that it maps to. */
 export function publishedOnTarget(
   { index, targetHost, port }: GatheredFacts,
   protocol: Question['protocol'],

@@ -21,7 +21,7 @@ export async function isKubernetesService(system: System, ip: Ip): Promise<boole
   const ruleset = await readRules(system, ip);
   if (ruleset === null) return false;
   const tables = ruleset.iptables.flatMap((variant) => [...variant.values()]);
-  // Services without pods are in the table filter.
+  // Search every table, because the rules for Services without pods are in `filter`.
   const rules = tables.flatMap((table) => rulesOf(table, SERVICES_CHAIN));
   if (rules.some((rule) => rule.includes(`-d ${hostCidr(ip)} `))) return true;
 
@@ -30,7 +30,10 @@ export async function isKubernetesService(system: System, ip: Ip): Promise<boole
   return found.includes(true);
 }
 
-/** Whether one map of kube-proxy has the address. It is listed here, because the ruleset is read without elements. */
+/**
+ * Whether an nftables map of kube-proxy contains the address. Runs `nft list map`, because the ruleset is read
+ * without the elements of maps.
+ */
 async function isInMap({ exec }: System, map: string, ip: Ip): Promise<boolean> {
   const family = ipFamily(ip) === 4 ? 'ip' : 'ip6';
   try {

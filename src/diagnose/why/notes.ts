@@ -145,8 +145,8 @@ function secondCopy(facts: GatheredFacts): string | null {
 }
 
 /**
- * Notes the replicas on other hosts that the runtime's response hides. Clustered software that looks for its
- * peers under such a name forms one island on each host.
+ * Notes the replicas on other hosts that are hidden because the runtime's own DNS server resolves the name. Clustered
+ * software that discovers its peers by such a name forms a separate cluster on each host.
  */
 function hiddenReplicas(facts: GatheredFacts): string | null {
   const { index, target, client, answer } = facts;
@@ -209,8 +209,8 @@ function unconfirmedAddress(facts: GatheredFacts, { kind }: Conclusion): string 
 }
 
 /**
- * Notes a faulty container of another application that has the same name. A stopped container has no DNS name,
- * so without a sender the name may have led to another application's.
+ * Notes a faulty container that has the target's name but belongs to another application. A stopped container has no
+ * DNS name, so without `--from`, the name may have resolved to the wrong application's container.
  */
 function stoppedNamesake(facts: GatheredFacts): string | null {
   const { index, target, source } = facts;

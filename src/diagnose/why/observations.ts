@@ -26,9 +26,12 @@ export interface Observations extends Origin {
   readonly request: Params<'why'>;
   /** What DNS would do with the request's name; null if the request has no name that the sender resolves. */
   readonly query: Query | null;
-  /** What the name leads to; or else the requested address, unless there is no reason to examine it. */
+  /**
+   * The examined destinations: the addresses that the name resolves to, or else the requested address. Empty if
+   * something blocks the name's resolution, or there is no address.
+   */
   readonly destinations: readonly Destination[];
-  /** What is reported if there is no destination. */
+  /** The location to report if no destination was examined. */
   readonly untested: Location;
 }
 
@@ -57,14 +60,17 @@ export interface HostState {
   readonly accessCommands: ReadonlyMap<string, string | null>;
 }
 
-/** Why the rules for a network's restrictions are not in place; null for those that are. */
+/** For each restriction of a network, why its rules are not in place; null if they are. */
 export interface Enforcement {
   readonly policy: Problem | null;
   readonly egress: Problem | null;
   readonly projectEgress: Problem | null;
 }
 
-/** A running container of this host, as the runtime describes it and as it really is. Null stands for what could not be read. */
+/**
+ * A running container of this host: the runtime's description of it, and its actual network state. A field is null if
+ * it could not be read.
+ */
 export interface Sender {
   readonly topology: Topology;
   readonly container: EngineContainer;
@@ -89,7 +95,7 @@ export interface Query {
   readonly addresses: readonly Ip[];
   /** Set if the sender's host serves no DNS, so that no change to the sender would help. */
   readonly dnsOff: Conclusion | null;
-  /** What in the sender's set-up keeps it from getting any address. */
+  /** The problem in the sender's set-up that keeps it from resolving the name to any address. */
   readonly obstacle: Pick<Problem, 'text' | 'fix'> | null;
   /** The host's search domains, without those in which the name is known to have an address. */
   readonly harmlessDomains: readonly string[];
@@ -121,7 +127,7 @@ export interface Attempt extends Location {
   readonly isKubernetesService?: boolean;
   /** The diagnosis of the address's host, if all paths to it have failed. */
   readonly outage?: PeerFault;
-  /** The rules of this host that drop the ping or the connection with which it has tested the address. */
+  /** This host's firewall rules that drop its own test ping or test connection to the address. */
   readonly droppedTest?: readonly EvaluatedDrop[];
   readonly listeners?: Listeners;
 }

@@ -17,7 +17,7 @@ export interface ResolvConf {
 }
 
 /**
- * Matches the servers that glibc accepts. It ignores a line that is indented, or has a carriage return or a
+ * Matches the nameserver lines that glibc accepts. glibc ignores a line that is indented, or has a carriage return or a
  * comment directly after the address.
  */
 const REGULAR_SERVER: RegExp = /(?<=^|\n)nameserver[ \t]+([^ \t\n%]+)/g;

@@ -46,14 +46,14 @@ function unconfirmedAddress({ catalog }: HostState, { ip, from }: Connection): C
 }
 
 /**
- * Qualifies a denial or an unknown result while the container list of the receiver's host does not arrive,
+ * Adds a caveat to a policy denial or an unknown result if the container list of the receiver's host is missing,
  * which may be the real cause.
  */
 export function consideringMissingList({ catalog }: HostState, ip: Ip, conclusion: Conclusion): Conclusion {
   const host = catalog && hostWithoutList(catalog, ip);
   if (host === null || (conclusion.kind !== 'unknown' && conclusion.code !== 'policy-denied'))
     return conclusion;
-  // The address may belong to another container by now, and the advised label would then open the wrong one.
+  // Withhold the advised label: the address may have changed hands, so the label could open the wrong container.
   if (conclusion.code === 'policy-denied')
     return unknown(`${conclusion.text} That may be outdated. ${withoutListText(host)}`, LIST_EXCHANGE_FIX);
   const fix = `${conclusion.fix} ${LIST_EXCHANGE_FIX}`;
@@ -65,7 +65,10 @@ function isGateway({ range }: NetworkWithSlice, ip: Ip): boolean {
   return cidrContains(range, ip) && ip === gatewayOf(cidrOf(ip, sliceLength(range)));
 }
 
-/** The egress limit of the sender's named network, if the address is not that of a container. */
+/**
+ * The egress limit of the sender's named network. Null if the sender is on none, if the destination is a container
+ * address of that network, or if isolation drops the connection anyway.
+ */
 function leftNetwork(
   { catalog, ranges, addresses }: HostState,
   { ip, from }: Connection,
@@ -90,7 +93,7 @@ export function egressDenial(
   const enforcement = host.enforcement.get(network.id);
   const outbound = { project, to: ip, port: port ?? udpPort ?? null };
   if (!isEgressDenied(network, host.environment, outbound)) {
-    // On a named network, a project's exceptions are in the policy's table.
+    // On a named network, a project's exceptions are in the policy's table, so they fail if the policy does.
     const needsPolicy =
       bridgeSubnets === null && isEgressDenied(network, host.environment, { ...outbound, project: null });
     const failure = needsPolicy ? enforcement?.policy : null;

@@ -27,8 +27,8 @@ export function lostNetwork({ topology, container, stack }: Sender, ip: Ip | nul
 }
 
 /**
- * The conclusion for an end of the connection whose address lies outside this host's part (slice) of a named network;
- * null if neither does.
+ * The conclusion if the sender, or a destination on the same bridge, has an address outside this host's part (slice)
+ * of a named network; otherwise null.
  */
 export function fixedAddressFault(
   host: HostState,

@@ -1,6 +1,6 @@
 /**
- * What a container gets for a name, in the order of its C library: its hosts file, and then the first server in its
- * resolv.conf. That is usually the runtime's, which passes on what it does not know. Pure.
+ * Works out how a container resolves a name, in the order of its C library: the hosts file, and then the first server
+ * in resolv.conf. That server is usually the runtime's, which forwards queries for names that it does not know. Pure.
  */
 import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
 import { SENDER_CAUSES, SENDER_INCONCLUSIVE } from '../../api/problems/sender-conclusions.ts';
@@ -49,7 +49,8 @@ export function resolve(host: Host, sender: Sender, query: Query, family: Family
     return { lookup: NOTHING, obstacle: SENDER_CAUSES.searchFails(sender.container.name, name, fault) };
   const inconclusive = unclearResolvConf(host, sender, query);
   if (inconclusive !== null) return { lookup: UNKNOWN, obstacle: inconclusive };
-  // glibc goes on to the name itself, but any image may hold a program with musl.
+  // After a search domain fails, glibc still queries the name itself. The fault is reported all the same, because any
+  // image may hold a program that uses musl, which gives up.
   return fault === undefined
     ? resolution
     : { ...resolution, lookup: { ...resolution.lookup, searchFault: fault } };
@@ -65,7 +66,10 @@ export function hostsFileAddresses({ hostsFile }: Sender, name: string): readonl
   return [...addresses];
 }
 
-/** The servers that get the queries which the runtime does not respond to; none if those are the host's. */
+/**
+ * The DNS servers that get the queries which the runtime does not resolve itself; empty if the runtime forwards them
+ * to the host's servers.
+ */
 export function upstreamServers(host: Host, sender: Sender): readonly Ip[] {
   if (asksRuntime(host, sender)) return sender.dnsServers;
   return sender.resolvConf?.nameservers.length ? sender.resolvConf.nameservers : [DEFAULT_SERVER];
@@ -89,7 +93,10 @@ function fromHostsFile(sender: Sender, name: string, listed: readonly Ip[], fami
   };
 }
 
-/** A neighbour that has the name, unless the hosts file leads to such a neighbour or to the sender. */
+/**
+ * The name of a neighbouring container that the hosts file's entry for `name` hides; undefined if no neighbour has
+ * that name, or if the entry points to such a neighbour or to the sender.
+ */
 function neighbourHiddenBy(
   { topology, container }: Sender,
   name: string,
@@ -125,7 +132,8 @@ function unclearResolvConf(host: Host, sender: Sender, query: Query): Conclusion
   const { topology, container, resolvConf } = sender;
   if (resolvConf === null) return null;
   if (resolvConf.isIrregular) return SENDER_INCONCLUSIVE.irregularResolvConf(container.name);
-  // The agent checks the host's search domains for containers without Docker's DNS server, which sets ndots:0.
+  // The agent's check of the host's search domains applies only to containers that do not use Docker's DNS server.
+  // For those that do, Docker sets ndots:0.
   const harmless = topology.isDocker && asksRuntime(host, sender) ? [] : query.harmlessDomains;
   const domain = domainsTriedFirst(resolvConf, query.name).find(
     (each) => each !== DOMAIN && each !== PODMAN_DOMAIN && !harmless.includes(each),
@@ -170,8 +178,8 @@ function beyondRuntime(host: Host, sender: Sender, query: Query): Resolution {
 }
 
 /**
- * Whether Docker's DNS server is the sender's only one. Otherwise its library goes on to the next when
- * Docker's fails.
+ * Whether Docker's DNS server is the sender's only one. If there are more, the sender's C library tries the next
+ * server when Docker's fails.
  */
 function hasOnlyDockerDns(host: Host, sender: Sender): boolean {
   return sender.topology.isDocker && asksRuntime(host, sender) && sender.resolvConf?.nameservers.length === 1;

@@ -11,8 +11,8 @@ type HostAddresses = Pick<HostState, 'addresses'>;
 const RUNTIME_DEVICE: RegExp = /^eth\d+$/;
 
 /**
- * The route that a container uses for `ip`, or why it has none. If its routing table is unknown, the route
- * that the runtime gave it stands in.
+ * The route that a container uses for `ip`, or why it has none. If its routing table is unknown, the route that the
+ * runtime gave it is assumed.
  */
 export function routeOf(host: HostAddresses, sender: Sender, ip: Ip): Route | NoRoute {
   const { topology, container, stack } = sender;
@@ -44,7 +44,10 @@ function bypassesHost(host: HostAddresses, { device, subnets }: EngineNetwork, g
   return device !== null && isOnNetwork && !hasAddress(host, gateway);
 }
 
-/** Whether the sender has none of the interfaces that the runtime lists, as a sidecar after a restart of its owner. */
+/**
+ * Whether the sender has none of the interfaces that the runtime lists. This happens to a sidecar after a restart
+ * of the container whose network namespace it shares.
+ */
 export function isStranded({ topology, container, stack }: Sender): boolean {
   const expected = topology.endpointsOf(container).flatMap(({ addresses }) => addresses);
   if (stack === null || expected.length === 0) return false;
@@ -52,13 +55,16 @@ export function isStranded({ topology, container, stack }: Sender): boolean {
   return !hasDevice && !expected.some((ip) => stack.addresses.includes(ip));
 }
 
-/** Whether a device that is not the runtime's has sent anything. VPNs route by rules, which /proc does not show. */
+/**
+ * Whether the sender has sent anything on a device that the runtime did not create. This detects a VPN, whose
+ * policy routing rules /proc does not show.
+ */
 export function usesOwnDevice({ stack }: Sender): boolean {
   const sending = stack?.devices.filter(({ hasSent }) => hasSent) ?? [];
   return sending.some(({ name }) => name !== 'lo' && !RUNTIME_DEVICE.test(name));
 }
 
-/** Whether the packets go from a network of the cluster to a container's address on one. */
+/** Whether both the sender's endpoint and the container address `ip` are on networks of the cluster. */
 export function isClusterTraffic(host: HostState, { endpoint }: Route, ip: Ip): boolean {
   const { named, sharedRanges } = host.ranges;
   const ranges = [...sharedRanges, ...named.map(({ range }) => range)];

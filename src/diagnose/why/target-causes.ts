@@ -24,12 +24,15 @@ export function multicast({ target }: GatheredFacts): Conclusion | null {
   );
 }
 
-/** Names a target host that is not responding. A host whose agent alone has stopped still serves its ports. */
+/**
+ * The conclusion that the target host is not responding, or null. An unreachable agent is not enough evidence, because
+ * a host whose agent has stopped still serves its ports.
+ */
 export function absentHost({ index, targetHost, answer }: GatheredFacts): Conclusion | null {
   const host = index.unreachableHost(targetHost);
   if (host === undefined) return null;
   const { path, ping, port } = answer?.facts ?? {};
-  // An examination of the paths to the host has a more exact result.
+  // Keep a cause that was found by examining the paths to the host, because it is more precise.
   if (path && answer?.conclusion.kind === 'cause') return null;
   if (ping?.answered || port?.state === 'open' || port?.state === 'closed') return null;
   return host.offline || ping?.answered === false ? hostAbsence(host) : null;

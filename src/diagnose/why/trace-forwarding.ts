@@ -61,8 +61,8 @@ export async function traceForwarding(
 }
 
 /**
- * Traces a packet for one of this host's addresses. Docker serves a published port to some bridges by NAT,
- * and to others by a program of the host.
+ * Traces a packet addressed to this host. Docker serves a published port by NAT to clients on some bridges, and through
+ * a proxy process on the host to the others.
  */
 function toHost(topology: Topology, rules: Ruleset | null, packet: Packet): Omit<ForwardingPath, 'route'> {
   if (rules === null) return { kind: 'host', receiver: undefined, firewall: UNREAD };

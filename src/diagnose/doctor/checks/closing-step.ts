@@ -79,7 +79,8 @@ function candidatesOf({
   const isEligible = (link: RoutedLink): boolean =>
     !excluded.has(link.name) && !hasContainers(link) && commandWord(link.name, '') === link.name;
 
-  // The cluster's tunnels have an address in its network, and a second card on the uplink's LAN has the members' subnet.
+  // Skip the cluster's own interfaces: its tunnels have an address in the cluster network, and a second NIC on the
+  // uplink's LAN shares a subnet with members.
   const isOfCluster = (subnet: Cidr): boolean =>
     cidrCovers(family.network, subnet) || family.memberIps.some((ip) => cidrContains(subnet, ip));
 
@@ -100,7 +101,8 @@ function hasClientsOf(rule: SourceNat, { name, isVpn, subnets }: Candidate, fami
     ({ field, values, isNegated }) =>
       field === 'out' && !isNegated && values?.some((value) => namesInterface(value, name)),
   );
-  // A mark, such as Tailscale's, or a named set does not say that the machines on a LAN are meant.
+  // A rule that matches a mark, such as Tailscale's, or a named set is no evidence of clients on a LAN, so it counts
+  // only for VPN interfaces.
   const isVague = rule.conditions.some(({ field, values }) => field === 'mark' || values === null);
   if (isExit || (isVague && !isVpn)) return false;
   return mayMatchSourceIn(rule, subnets) && mayMatch(rule, name, family);
@@ -115,7 +117,8 @@ function mayMatch({ conditions }: SourceNat, iface: string | null, { base }: Fir
 
 function dropCommand({ family, tables }: OpenGateway, iface: string): string {
   const { network, allowedSources = [] } = family;
-  // A rule takes `-s` only once. Accepts for the other ranges would skip the user's own drops in `mangle`.
+  // Exempt the allowed sources. A rule takes `-s` only once, so further ranges use `iprange`. Separate ACCEPT rules for
+  // them would bypass the user's own drops in `mangle`.
   const spared = allowedSources.map((range, at) =>
     at === 0 ? `! -s ${range}` : `-m iprange ! --src-range ${cidrBase(range)}-${cidrLast(range)}`,
   );

@@ -21,7 +21,7 @@ export function evaluateTcp({ contacts, agent }: HostRecord): Verdict {
   const peers = agent.state === 'running' ? agent.status.peers : [];
   const isUp = ({ nodeId }: Contact): boolean =>
     peers.some(({ id, path }) => id === nodeId && isPathUp(path));
-  // At the address of a host behind NAT, it is the router that refuses a connection.
+  // Ignore a refused connection to a host behind NAT, because the refusal comes from its router.
   const isRouter = ({ nodeId, outcome }: Contact): boolean =>
     outcome === 'refused' && peers.some(({ id, behindNat }) => id === nodeId && behindNat);
   const mayBeOff = ({ nodeId }: Contact): boolean =>
@@ -43,8 +43,9 @@ export function contactNotes({ contacts, agent }: HostRecord): readonly string[]
 }
 
 /**
- * True for a learner that need not accept this host's connections, as behind NAT: it has connected to this voter by
- * itself, or this host is a learner too. A refused connection still counts, because it usually means a stopped agent.
+ * Whether the contact is a learner that need not accept this host's connections, for example behind NAT. That holds if
+ * the learner has connected to this voter, or if this host is a learner too. False for a refused connection, which
+ * usually means a stopped agent.
  */
 function mayDialOutOnly({ nodeId, outcome }: Contact, agent: HostRecord['agent']): boolean {
   if (agent.state !== 'running' || outcome === 'refused') return false;
@@ -65,7 +66,8 @@ export function evaluateClock({ contacts, membership, takenAt }: HostRecord): Ve
   const answers = contacts.flatMap(({ name, clockAheadMs }) =>
     clockAheadMs === null ? [] : [{ name, clockAheadMs }],
   );
-  // A certificate from the future proves nothing by itself, because the clock that dated it may have been ahead.
+  // Report a certificate that is not yet valid only if this host's clock is before `EARLIEST_TIME`. Otherwise the
+  // issuer's clock may have been ahead.
   const isUnset = Date.parse(takenAt) < Date.parse(EARLIEST_TIME);
   const isEarly =
     isUnset && membership.state === 'member' && Date.parse(membership.certifiedFrom) > Date.parse(takenAt);

@@ -96,8 +96,8 @@ export function relayNotes({ agent }: HostRecord): readonly string[] {
 }
 
 /**
- * The peers whose path of this `kind` is dead while another path is in use. Peers with no working path are left
- * out, because `status` reports them as down. So are those to which this host's firewall drops only the probes.
+ * The peers whose path of this `kind` is dead while another path is in use. Peers with no working path are left out,
+ * because `status` reports them as down. A peer is also left out if this host's firewall drops only the probes to it.
  */
 function deadPaths(
   { peers, problems }: Status,

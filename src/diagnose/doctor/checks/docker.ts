@@ -43,8 +43,8 @@ export function isLeaseTaken({ engine, kernel, snapshot }: HostRecord): boolean 
 }
 
 /**
- * Notes why a stopped Docker cannot start with a `--bip` in the subnet of the network `tsflannel`. This is
- * for a Docker that is started by hand or by a script, whose options are in no file.
+ * A note that a stopped Docker cannot start with a `--bip` in the subnet of the network `tsflannel`. It covers a
+ * Docker that is started by hand or by a script, whose options cannot be read from a file.
  */
 export function engineNotes(record: HostRecord): readonly string[] {
   const subnet = networkSubnet(record);

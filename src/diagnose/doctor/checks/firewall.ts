@@ -85,7 +85,10 @@ function isolationTable({ nftables }: FirewallRecord): readonly Problem[] {
   ];
 }
 
-/** Reports a missing routing filter on a host that lacks a part of iptables, where the filter may be in either tool. */
+/**
+ * Reports that the routing filter, which keeps the host from routing between its LANs, is missing. Covers only
+ * hosts where iptables is not fully usable; there the filter may be in iptables or in nftables.
+ */
 function routingFilter({ iptables, nftables }: FirewallRecord, family: Family): readonly Problem[] {
   const tables = iptables.find((each) => each.family === family);
   if (!tables?.lacks || !tables.needsRoutingFilter || FROM_LAN_CHAIN in tables.filter) return [];

@@ -122,8 +122,8 @@ function beforeDocker(filter: IptablesRecord['filter']): IptablesRecord['filter'
 }
 
 /**
- * The drops of requests between one container of this host and one of each sample peer, and of rules that block all
- * peers.
+ * The drops that hit new connections between a sample container of this host and one of each sample peer, plus the
+ * drops that block all peers.
  */
 function dropsIn(ruleset: Ruleset, network: NetworkSides): readonly ScopedDrop[] {
   const { local, peers, samplePeers, addressIn, marks } = network;

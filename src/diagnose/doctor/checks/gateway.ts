@@ -34,7 +34,7 @@ const LISTED_MAX = 4;
 
 /** A gateway in one address family. */
 interface Gateway extends OpenGateway {
-  /** The filter's accepts for clients; null if the host has no filter. */
+  /** The gateway filter's accept rules for clients; null if the host has no such filter. */
   readonly accepts: readonly ForeignRule[] | null;
   readonly hasDrops: boolean;
 }
@@ -128,7 +128,7 @@ function cutOffNotes(gateway: Gateway): readonly string[] {
   const { config, clientLinks } = gateway;
   const bridges = clientLinks
     .filter(({ ports }) => ports.some(isContainerPort))
-    // Containers on the LAN's bridge use the LAN's router.
+    // Skip a bridge that is the host's uplink, because its containers use the LAN's router.
     .filter(({ name }) => isContainerBridge(config, name) || !uplinksOf(config).includes(name));
 
   const places = bridges.flatMap(({ name, ranges }) => {

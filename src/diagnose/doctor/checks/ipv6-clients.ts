@@ -1,4 +1,7 @@
-/** Notes the containers of named networks that cannot tell IPv6 clients from their LAN, because Docker relays the connections. Pure. */
+/**
+ * Reports the containers on named networks that see IPv6 clients with the gateway's address, because Docker's
+ * userland proxy relays the connections. Such clients look as if they were on the LAN. Pure.
+ */
 import { list } from '../../../api/problems/definition.ts';
 import { ipFamily } from '../../../lib/net/ip.ts';
 import type { ListedContainer } from '../../../runtime/containers/containers.ts';

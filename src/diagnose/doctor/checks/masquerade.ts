@@ -1,4 +1,7 @@
-/** Notes a host whose containers nobody masquerades. That is no problem where the routers know the container network. Pure. */
+/**
+ * Adds a note to `doctor` if neither Docker nor the agent masquerades a host's containers. That is harmless if the
+ * routers have a route to the container network. Pure.
+ */
 import { subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import { isOnLease } from '../../../runtime/networks/problems.ts';
 import { type HostRecord, isUnknown } from '../host-record.ts';
