@@ -70,7 +70,10 @@ export function systemReason(cause: unknown): string {
   return /^E[A-Z0-9]+: ([^,]+), /.exec(message)?.[1] ?? message;
 }
 
-/** A fault of the host that has no class of its own. A plain Error counts as a bug; see supervisor.ts. */
+/**
+ * An error caused by the host, for which no more specific class exists. A plain Error counts as a bug; see
+ * supervisor.ts.
+ */
 export class HostError extends Error {}
 
 export function userError<Exit extends ErrorExit>(

@@ -60,7 +60,7 @@ export function haveSameFields<T extends object>(a: T, b: T): boolean {
   return true;
 }
 
-/** Two versions of a list without the items that both begin and end with, compared by identity. */
+/** Strips the common prefix and suffix from two versions of a list. Items are compared by identity. */
 export function differingParts<T>(
   before: readonly T[],
   after: readonly T[],

@@ -1,4 +1,4 @@
-/** Finds what another program keeps changing, by how often the agent had to repair it. */
+/** Detects the resources that another program keeps changing, from how often the agent had to repair them. */
 
 /**
  * The rate of repairs from which a thing counts as contested by another program. Harmless causes stay below it: a flush

@@ -32,7 +32,7 @@ function missingFromUnion<T>(other: SetUnion<T>, items: SetUnion<T>): readonly T
   const replaced = before.filter((part) => !after.includes(part));
   const missing = new Set<T>();
   for (const part of added) for (const item of part) missing.add(item);
-  // Nearly all items of a new part are in the part that it replaces.
+  // Subtract the replaced parts first, because nearly all items of a new part are in the part that it replaces.
   for (const part of replaced) for (const item of part) missing.delete(item);
   return [...missing].filter((item) => !other.parts.some((part) => part.has(item)));
 }

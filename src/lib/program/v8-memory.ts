@@ -28,8 +28,8 @@ let isGrowthLimited = false;
 type Space = Pick<HeapSpaceInfo, 'space_name' | 'space_used_size' | 'space_available_size'>;
 
 /**
- * Limits the heap during a start that lasts for seconds, as among thousands of hosts. A usual start ends before the
- * timer fires.
+ * Limits the heap's growth if startup takes longer than LONG_START_MS, as in a cluster of thousands of hosts. A usual
+ * startup ends before the timer fires.
  */
 export function limitV8MemoryOfLongStart(): void {
   setTimeout(limitGrowth, LONG_START_MS).unref();
@@ -41,8 +41,8 @@ export function limitV8MemoryOfLongStart(): void {
  */
 export function limitV8Memory(): void {
   limitGrowth();
-  // Turn off the large optimising compiler, which takes 5 to 12 MB. Before Maglev there is no other optimising
-  // compiler, so it stays on: a DNS lookup would cost 70 % more.
+  // Turn off the large optimising compiler, which takes 5 to 12 MB. Without Maglev it is the only optimising compiler
+  // and stays on, because turning it off would make a DNS lookup cost 70 % more.
   if (Number.parseInt(process.versions.node, 10) >= FIRST_NODE_WITH_MAGLEV) setFlagsFromString('--no-opt');
   shrinkAfterStart();
 }
