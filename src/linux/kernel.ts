@@ -45,13 +45,13 @@ export interface ActualRule extends Rule {
   readonly plain: boolean;
   /** The source network; left out for any. */
   readonly from?: Cidr;
-  /** Set if the rule takes the packets that do not match. */
+  /** Set if the rule applies to the packets that do not match its selectors (`ip rule add not`). */
   readonly isInverted?: true;
   /** Set if the rule also matches on something that is not listed here, such as a user or a port. */
   readonly hasOtherSelectors?: true;
   /** Set if the rule matches only the packets of VRFs (`l3mdev`). */
   readonly isForVrfs?: true;
-  /** Left out if the rule takes any route of its table. `other`: it jumps, or takes only some routes. */
+  /** Left out if the rule simply looks up its table. `other`: it jumps, or suppresses some of the table's routes. */
   readonly action?: 'drop' | 'other';
 }
 
@@ -140,7 +140,10 @@ export type Op =
       readonly setMac: boolean;
     }
   | { readonly kind: 'device-delete'; readonly name: string }
-  /** Adds an address. `marked` tags it as ours by a label or metric, which is needed on `lo`, an interface not ours. */
+  /**
+   * Adds an address. `marked` tags it as ours by a label or metric, which is needed on `lo` because others use it
+   * too.
+   */
   | { readonly kind: 'address-add'; readonly address: InterfaceAddress; readonly marked: boolean }
   | { readonly kind: 'address-delete'; readonly address: LinkAddress }
   | { readonly kind: 'neighbour-set'; readonly neighbour: Neighbour }

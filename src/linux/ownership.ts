@@ -36,7 +36,7 @@ const BUILT_IN_RULES: ReadonlyMap<number, number> = new Map([
   [32_767, 253],
 ]);
 
-/** Up to version 0.2.0, IPv4 probes used these tables too. */
+/** The routing tables for IPv6 probes. Versions up to 0.2.0 put routes for IPv4 probes there too. */
 const PROBE_TABLES: readonly number[] = Object.values(PROBE_ROUTING).map(({ table }) => table);
 
 /** The tables for replies to forwarded ports, one for each host that forwards them. */
@@ -127,7 +127,7 @@ export function isSpare({ type, metric }: Pick<ActualRoute, 'type' | 'metric'>):
   return type === 'unicast' && metric === LAST_RESORT_METRIC;
 }
 
-/** Whether a rule is ours. Its priority does not count, because ours move among the foreign ones. */
+/** Whether a routing rule is ours. Its priority is ignored, because it varies with the foreign rules on the host. */
 export function isOurRule({ protocol, table, iif }: ActualRule): boolean {
   if (protocol !== ROUTE_PROTOCOL) return false;
   return table === MAIN_TABLE || table === LOCAL_TABLE || isOurTable(table) || iif === TRANSIT_DEVICE;

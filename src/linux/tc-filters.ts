@@ -36,7 +36,8 @@ export async function setFilters(
   const filters = SIDES.map((side) =>
     setFilter(index, side, { priority: PRIORITY, handle }, NAME, programs[side].fd),
   );
-  // Separate steps, because the filters must not go to an `ingress` qdisc that another program has just added.
+  // Add the qdisc in a request of its own. If another program has just added an `ingress` qdisc, this step fails, and
+  // the filters are not attached to that qdisc.
   if (!hasClsact) throwFirst(await netlink.change([addClsact(index)]));
   const errors = await netlink.change(filters);
   if (errors.size > 0 && !hasClsact) await netlink.change([deleteClsact(index)]);

@@ -43,8 +43,8 @@ export async function runTool(
 }
 
 /**
- * Explains an error of `spawn`; null if it has another cause. The error code alone does not tell: a missing tool gives
- * EACCES too if PATH has a directory that this user cannot search.
+ * Converts an error of `spawn` to ToolUnavailable; null if it has another cause. The error code alone does not tell a
+ * missing tool from a non-executable one: both give EACCES if PATH has a directory that this user cannot search.
  */
 export function whyUnavailable(tool: string, error: unknown): ToolUnavailable | null {
   const code = error instanceof Error && 'code' in error ? error.code : undefined;

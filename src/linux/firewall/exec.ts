@@ -114,8 +114,8 @@ export function isCrash(error: unknown): boolean {
 }
 
 /**
- * The command that prints the first line of each table. For `list tables`, nft 1.0 fetches all rules and set elements
- * of the host.
+ * The command that lists the tables. `list flowtables` prints the first line of every table, and is used because
+ * for `list tables` nft 1.0 fetches all rules and set elements of the host.
  */
 export const LIST_TABLES: readonly string[] = ['nft', 'list', 'flowtables'];
 

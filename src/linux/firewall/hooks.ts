@@ -57,7 +57,7 @@ export const PREROUTING = stages('ip', 'prerouting', {
   namedSources: { priority: -311, sets: [MARKS.onlyBridged] },
   sources: { priority: -310 },
   transitUnwrapped: { priority: -310, reads: [MARKS.transitChecked], clears: [MARKS.transitChecked] },
-  // Egress limits apply to a DNS query before the agent intercepts it, as it may then leave from the host.
+  // Egress limits check a DNS query before the agent intercepts it, because the agent may forward it from the host.
   queryExceptions: { priority: -308, sets: [MARKS.excepted] },
   queryRecord: { priority: -307, reads: [MARKS.excepted] },
   queryLimit: { priority: -306, reads: [MARKS.excepted] },
@@ -72,7 +72,8 @@ export const PREROUTING = stages('ip', 'prerouting', {
   transitInbound: { priority: -140 },
   egressLimit: { priority: -139, reads: [MARKS.excepted] },
   egressDone: { priority: -138, clears: [MARKS.excepted] },
-  // After other programs, which may overwrite all bits at -150, and after the egress limit, which shares the bit.
+  // After other programs, which may overwrite the whole mark at -150, and after the egress limit, whose `excepted`
+  // mark uses the same bit.
   dockerMark: { priority: -137, sets: [MARKS.dockerAccepts] },
   forwardedPorts: { priority: -112, type: 'nat' },
   services: { priority: -111, type: 'nat' },
@@ -85,7 +86,7 @@ export const PREROUTING = stages('ip', 'prerouting', {
 
 export const INPUT = stages('ip', 'input', {
   closedBridges: { priority: -300, reads: [MARKS.onlyBridged] },
-  // These refuse a connection before another table's drop would keep the client waiting.
+  // These two stages reject a connection before another table can drop it, which would keep the client waiting.
   ipv6Limit: { priority: -12 },
   transitRefusal: { priority: -12 },
   isolation: { priority: -10 },
@@ -94,7 +95,7 @@ export const INPUT = stages('ip', 'input', {
   egressBroadcasts: { priority: 0 },
   midStream: { priority: 150, type: 'nat' },
   transitSenders: { priority: 200, sets: [MARKS.transitChecked] },
-  // After all filters and NAT, which have to see the true source.
+  // Rewrites the source of WireGuard packets, so it runs after all filters and NAT, which must see the true source.
   handover: { priority: 300 },
 });
 
@@ -139,7 +140,8 @@ export const POSTROUTING = stages('ip', 'postrouting', {
   // Before a gateway's masquerade, whatever its priority.
   gatewayClients: { priority: -198, type: 'nat' },
   clearText: { priority: -10 },
-  // Like `midStream`, for traffic within named networks: a NAT rule below matches it, and would skip that stage.
+  // Like `midStream`, for traffic within named networks. That traffic matches a NAT rule of a later stage, so it
+  // never reaches `midStream`.
   earlyMidStream: { priority: 95, type: 'nat' },
   transitNat: { priority: 96, type: 'nat' },
   services: { priority: 97, type: 'nat' },

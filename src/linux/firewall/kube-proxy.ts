@@ -1,10 +1,13 @@
-/** The names of kube-proxy's rules, which grow with a cluster's Services and change with each endpoint. Pure. */
+/**
+ * Recognises kube-proxy's table and chains by name. Their rules grow with the number of Services, and change with each
+ * endpoint. Pure.
+ */
 
 /** kube-proxy's table in its nftables mode. */
 export const KUBE_PROXY_TABLE = 'kube-proxy';
 /**
- * The chain of the table `nat` that has a rule for each Service in the iptables mode, and leads to all their other
- * chains.
+ * In kube-proxy's iptables mode, the chain of the table `nat` that has a rule for each Service and leads to all other
+ * chains of the Services.
  */
 export const SERVICES_CHAIN = 'KUBE-SERVICES';
 

@@ -43,7 +43,10 @@ export const MARKS = {
    * it selects no routing table.
    */
   transitChecked: whole(0x0200_0000, 'transit', 'checked packets from the transit tunnel'),
-  /** The first of 255 marks, one for each routing table that a source address of an entry host has. */
+  /**
+   * The first of 255 marks. Each selects a routing table that a rule "from ADDRESS lookup TABLE" assigns to an
+   * address of a forwarded port's entry host.
+   */
   sourceRouted: whole(
     0x0200_1000,
     'transit',
@@ -70,14 +73,14 @@ export const MARKS = {
   permitted: bit(ACCEPT_BIT, 'containers', 'permitted by a policy'),
   sameNetwork: bit(ACCEPT_BIT, 'containers', 'within a named network'),
   /**
-   * The kernel's tunnel packets inherit these two marks from their inner packets. An unprivileged user can set no
-   * mark.
+   * The kernel's tunnel packets inherit the next two marks from their inner packets. That tells them apart from
+   * tunnel packets forged by an unprivileged user, who cannot set a mark.
    */
   userTraffic: whole(ACCEPT_BIT, 'host programs', 'from unprivileged programs to the shared network'),
   transitDeparture: whole(ACCEPT_BIT, 'transit', 'entering the transit tunnel'),
 } as const satisfies Record<string, DeclaredMark>;
 
-/** No mark at all. A stage reads this if it acts only on unmarked packets. */
+/** Matches packets without any mark. A stage in hooks.ts lists it under `reads` if it acts only on such packets. */
 export const UNMARKED: Mark = { value: 0, mask: ALL_BITS };
 /** No mark apart from the accept bit. Like `UNMARKED`, for a stage that sees the packets of named networks. */
 export const UNMARKED_BUT_ACCEPTED: Mark = { value: 0, mask: ~ACCEPT_BIT >>> 0 };

@@ -1,8 +1,8 @@
 /** What a driver reports after it has compared the kernel with the wanted rules or settings. Pure. */
 
 /**
- * What a driver has done. `updated`: the driver has written something that it wanted for the first time.
- * `repaired`: the driver has restored something that was in place until another program changed it.
+ * What a driver has done. `updated`: the driver has applied a change in the desired state. `repaired`: the driver
+ * has restored something that was in place until another program changed it.
  */
 export type Outcome = 'unchanged' | 'updated' | 'repaired';
 

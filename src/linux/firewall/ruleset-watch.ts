@@ -44,7 +44,7 @@ export class RulesetWatch {
   readonly #generation = new NftablesGeneration();
   readonly #ranges = new ManyRanges();
   readonly #rules = new MisprintedRules();
-  /** The misprints that were last read, by table and `isOld`. Each entry holds for one version of its table. */
+  /** The cache of `misprints()`, by table and `isOld`. Each entry is valid for one version of its table. */
   readonly #misprints = new Map<string, { readonly version: number; readonly found: Misprints }>();
   readonly #events: NftablesEvents;
   /** How many transactions have touched each subject, which is a table or a group of tables. */
@@ -118,7 +118,7 @@ export class RulesetWatch {
   iptablesState(table?: string): string {
     const subjects = subjectsOf(table === undefined ? IPTABLES_TABLES : [table]);
     this.#events.deliver();
-    // Hashing a table `nat` with thousands of Services would take too long.
+    // For iptables-legacy's `nat`, use only sizes: hashing a table with thousands of Services would take too long.
     const natOutline = table === 'nat' ? this.#legacyNat().map(({ hookBytes }) => hookBytes) : [];
     return `${subjects.map((subject) => this.#version(subject))}\n${this.#readLegacy('digest')}\n${natOutline}`;
   }
@@ -158,7 +158,10 @@ export class RulesetWatch {
     return this.#generation.tables();
   }
 
-  /** The rules of one of iptables' tables that iptables-save misprints. They are cached until the table changes. */
+  /**
+   * The rules of an iptables table that iptables-save prints incorrectly, cached until the table changes. `isOld`
+   * means iptables 1.8.7 or earlier.
+   */
   async misprints(family: Family, table: string, isOld: boolean): Promise<Misprints> {
     const key = `${subjectOf(NFPROTO[family], table)} ${isOld}`;
     const version = this.versionOf(family, table);
@@ -170,7 +173,7 @@ export class RulesetWatch {
     return found;
   }
 
-  /** Whether other programs have, or have had, thousands of ranges in their sets, as for blocking countries. */
+  /** Whether other programs have, or have had, thousands of ranges in their nftables sets, as in geo-blocking. */
   hasManyForeignRanges(): boolean {
     return this.#ranges.existIn(
       this.tables().filter(({ name }) => !isOwnTable(name) && name !== KUBE_PROXY_TABLE),

@@ -1,6 +1,6 @@
 /**
- * Recognises tsflannel's rules in a saved ruleset, and writes the command that saves it again. The command
- * filters those rules out, because the kernel keeps some after `down`, and all after an uninstallation. Pure.
+ * Recognises tsflannel's rules in a saved ruleset, and builds the shell command that saves the ruleset again. The
+ * command filters those rules out, because the kernel keeps some after `down`, and all after an uninstallation. Pure.
  */
 
 const IN_IPTABLES = /^:TSFLANNEL-/m;

@@ -1,6 +1,6 @@
 /**
- * Finds the files in which an administrator has saved the host's rules, and tsflannel's with them. At each boot, such a
- * file restores the rules that accept former members. The files are only read.
+ * Finds saved firewall rulesets that include tsflannel's rules. At each boot, such a file restores outdated rules,
+ * which accept former members. The files are only read.
  */
 import { readFile, realpath, stat } from 'node:fs/promises';
 import { basename, dirname, join, resolve } from 'node:path';
@@ -24,7 +24,10 @@ const USUAL_FILES = [
   '/etc/sysconfig/nftables.conf',
   '/var/lib/nftables/*',
 ];
-/** Matches the names of backups, which are skipped: no boot loads one, and the advice would overwrite it. */
+/**
+ * Matches the names of backups, which are skipped: none is loaded at boot, and the suggested command would overwrite
+ * the backup.
+ */
 const BACKUP = /(~|\.(bak(\.\w{6})?|backup|old|orig|dpkg-\w+|rpm\w+))$/;
 /** The size limit of a searched file. It is high, because files with blocklists are large. */
 const FILE_MIB_MAX = 64;

@@ -60,7 +60,8 @@ export function selectiveExec(run: Exec, index: TableIndex, selection: Selection
     const [, tool, six] = /^(ip(6)?tables.*)-restore$/.exec(argv[0] ?? '') ?? [];
     if (tool === undefined || input === undefined || !UNPARSED_RULE.test(result.stderr)) return result;
 
-    // Each table is a transaction, so those before the failed one must not be written twice.
+    // Do not retry an input with several tables. Each table is its own transaction, so the tables before the failed one
+    // would be written twice.
     if (input.includes('\n*')) return result;
     return await run(argv, await deleteFromUnparsedChains(run, six ? 6 : 4, tool, input));
   }
@@ -82,7 +83,7 @@ export function selectiveExec(run: Exec, index: TableIndex, selection: Selection
     const list = substituteFor(argv);
     if (list === null) return await runOther(argv, input);
 
-    // Each tool holds the names of all chains in memory, so beside a large table they run one by one.
+    // Run the listings one at a time if any table is large, because each tool holds the names of all chains in memory.
     const isCrowded = [...index.tables(), ...index.legacyTables(4), ...index.legacyTables(6)].some(isLarge);
     return await (isCrowded ? enqueue(list) : list());
   };

@@ -1,4 +1,7 @@
-/** Tells which firewall tables a host has, how large they are and what iptables misprints of them, without starting a tool. */
+/**
+ * Tells which firewall tables a host has, how large they are and which of their rules iptables-save prints
+ * incorrectly, without starting a tool.
+ */
 import type { Family } from '../../lib/net/ip.ts';
 import { NetlinkError } from '../netlink/errors.ts';
 import { type LegacyTableInfo, LegacyTables } from '../netlink/firewall/legacy-tables.ts';
@@ -37,7 +40,10 @@ export const HOST_TABLES: TableIndex = {
   },
 };
 
-/** The result of `read`, or nothing if the kernel refuses. The tools then run as usual, and report why. */
+/**
+ * The result of `read`, or an empty list on a netlink error. Callers then run nft or iptables as usual, and those
+ * tools report the cause.
+ */
 function noneIfRefused<T>(read: () => readonly T[]): readonly T[] {
   try {
     return read();
@@ -48,8 +54,8 @@ function noneIfRefused<T>(read: () => readonly T[]): readonly T[] {
 }
 
 /**
- * The most chains and sets of a small table, as for about 60 Services. Listing a larger one costs more than a few
- * processes.
+ * The maximum number of chains and sets in a table that counts as small: about 60 Kubernetes Services. Listing a
+ * larger table whole costs more than starting a few processes to read parts of it.
  */
 const SMALL_OBJECTS_MAX = 256;
 /**

@@ -3,9 +3,12 @@ import { type Exec, type ExecResult, isCrash } from './exec.ts';
 import { isOwnTable, TABLE_FAMILIES } from './nft/nft-description.ts';
 import type { RuleChanges } from './ruleset-watch.ts';
 
-/** The size limit of a cached listing, which has room for a rule for each of 5,000 members in both families. Longer listings are not kept. */
+/** The size limit of a cached listing. It is enough for one rule per member and address family, with 5,000 members. */
 const CACHED_CHARACTERS_MAX: number = 2 << 20;
-/** The most cached commands; beyond that, the cache is emptied. Commands name foreign tables, which come and go. */
+/**
+ * The most cached commands; beyond that, the cache is emptied. A limit is needed because commands name foreign
+ * tables, which come and go.
+ */
 const ENTRIES_MAX = 128;
 
 type Watch = Pick<RuleChanges, 'generation' | 'hostState' | 'iptablesState' | 'versionOf'>;
@@ -17,7 +20,10 @@ interface Entry {
   readonly result: Promise<ExecResult>;
 }
 
-/** Wraps `run` with the cache. A command is a listing if it has no input, or has iptables-restore list chains. */
+/**
+ * Wraps `run` with the cache. Only listings are cached: commands without input, and iptables-restore with an input
+ * that lists chains (`-S`).
+ */
 export function cachingExec(run: Exec, watch: Watch): Exec {
   const entries = new Map<string, Entry>();
 

@@ -1,7 +1,7 @@
 /**
- * Sums up the events of one nftables transaction as its subjects: the tables, or groups of tables, that have to be read
- * again. Every change to a table or chain of tsflannel counts. Changes on which no decision depends are ignored: the
- * elements of foreign sets, and kube-proxy's routine rewrites. Pure.
+ * Reduces the events of one nftables transaction to its *subjects*: the tables, or groups of tables, that have to
+ * be read again. Every change to a table or chain of tsflannel counts. Changes on which no decision depends are
+ * ignored: the elements of foreign sets, and kube-proxy's routine rewrites. Pure.
  */
 import { NFT_MSG } from '../netlink/firewall/nftables.ts';
 import type { NftablesEvent } from '../netlink/firewall/nftables-events.ts';
@@ -9,7 +9,7 @@ import { isRewrittenAtSync, KUBE_PROXY_TABLE, leadsToEndpoints, selectsServices 
 import { IPTABLES_TABLES } from './nft/nft-chains.ts';
 import { isOwnTable, SCOPE_TABLE } from './nft/nft-description.ts';
 
-/** The subject for the addresses and ports of Services in iptables. */
+/** The subject for kube-proxy's iptables chains that match the addresses and ports of Kubernetes Services. */
 export const SERVICES = 'services';
 
 /**

@@ -45,7 +45,8 @@ export async function pingOnce({ source, to, length, waitMs, signal }: PingOptio
       }
       return false;
     };
-    // If this process was stalled, the timer fires before a reply that has long arrived is read.
+    // Read the socket once more before giving up: after a stall of this process, the timer fires before a waiting
+    // reply is read.
     const timer = setTimeout(() => receive() || giveUp(), waitMs);
     signal.addEventListener('abort', giveUp, { once: true });
     const socket = openProbeSocket({ source, routing: null, identifier, onReadable: receive });

@@ -195,7 +195,7 @@ export function attributes(data: Buffer, skip = 0): Attributes {
   return found;
 }
 
-/** Like `attributes`, for a message of which only a few are needed. */
+/** Like `attributes`, but returns only the attributes of the given types. */
 export function someAttributes(data: Buffer, skip: number, types: ReadonlySet<number>): Attributes {
   const found = new Map<number, Buffer>();
   for (let at = skip; at < data.length; at = align(attributeEnd(data, at))) {

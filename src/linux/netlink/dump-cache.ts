@@ -13,7 +13,7 @@ interface CachedDatagram<T> {
   readonly isLast: boolean;
 }
 
-/** The decoded messages are dropped when there are this many times as many as the list has entries. */
+/** The cache of decoded messages is cleared when its size exceeds the list's length by this factor. */
 const MESSAGES_PER_ENTRY_MAX = 1.5;
 
 export class DumpCache<T> {

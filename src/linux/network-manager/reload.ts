@@ -54,9 +54,9 @@ async function release(devices: readonly Device[]): Promise<void> {
 }
 
 /**
- * The devices that a reload would take down: the configured ones that `unmanaged-devices` now selects. The
- * uplink can be among them: up to 0.10.0, tsflannel's files disabled a list that has only exceptions, so
- * NetworkManager may have taken over eth0.
+ * The devices that a reload would take down: those that NetworkManager has configured although `unmanaged-devices`
+ * now selects them. The uplink can be among them: the files of tsflannel up to 0.10.0 disabled an `unmanaged-devices`
+ * list with only `except:` entries, so NetworkManager may have taken over eth0.
  */
 async function takenDownByReload(devices: readonly Device[]): Promise<readonly Device[]> {
   const configuration = await runTool('NetworkManager', ['--print-config'], TOOL_OPTIONS);
@@ -75,7 +75,7 @@ function skippedReloadWarning(devices: readonly Device[]): string {
 
 async function readDevices(): Promise<readonly Device[]> {
   const output = await nmcli('--terse', '--escape', 'no', '--fields', DEVICE_FIELDS, 'device', 'show');
-  // Loads native code, which Docker's start does not need otherwise.
+  // Import lazily, because this loads native code that is otherwise not needed when Docker starts.
   const { Ethtool } = await import('../netlink/devices/ethtool.ts');
   using ethtool = Ethtool.open();
   return parseDevices(output, (name) => ethtool.permanentAddress(name));

@@ -79,7 +79,8 @@ async function exchange(socket: Socket, tuple: Tuple, signal: AbortSignal): Prom
     if (entry === null) return { kind: isTcp ? 'reset' : 'unable' };
     if ((entry.status & CT_STATUS.seenReply) !== 0) {
       const rttMs = performance.now() - sentAtMs;
-      // Without a container at the source address, the server would keep the half-open connection for a minute.
+      // Reset the connection. If no container has the source address, nothing else would, and the server would keep
+      // it half-open for a minute.
       if (isTcp) socket.sendTo(tuple.dst, tcpPacket(tuple, TCP_FLAG.rst, sequence + 1));
       return { kind: 'replied', rttMs };
     }

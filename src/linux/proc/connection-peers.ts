@@ -32,8 +32,8 @@ export function peersOf(connections: readonly Connection[]): readonly Ip[] {
 }
 
 /**
- * The wanted connections of the addresses in `own`, one for each pair of addresses. The conntrack entries of removed
- * containers have none of those addresses, and so are left out.
+ * The open connections whose local address is in `own` and that `isWanted` accepts, one for each pair of addresses.
+ * The conntrack entries of removed containers have no address in `own`, and so are left out.
  */
 export async function openConnections(
   own: ReadonlySet<Ip>,
@@ -55,7 +55,10 @@ export async function openConnections(
   return [...found.values()];
 }
 
-/** An open connection as the network sees it, once with this host as the server and once as the client. */
+/**
+ * The two readings of a conntrack entry, with the addresses seen outside NAT: this host as the server, and this host
+ * as the client. Empty unless the entry is an open IPv4 connection.
+ */
 function connectionsOf({ original, reply, status, tcpState }: ConntrackEntry): readonly Connection[] {
   const isOpen =
     (status & CT_STATUS.seenReply) !== 0 && (tcpState ?? TCP_STATE.established) === TCP_STATE.established;

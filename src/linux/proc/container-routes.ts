@@ -23,14 +23,14 @@ export interface NetworkStack {
  * truncated table is never taken for a whole one.
  */
 const ROUTES_MAX = 4_096;
-/** The device, and the destination, gateway and mask, each little-endian. */
+/** A row of /proc/net/route. Captures the device, then the destination, gateway and mask in little-endian hex. */
 const ROUTE_ROW: RegExp = /^(\S+)\t([0-9A-F]{8})\t([0-9A-F]{8})(?:\t\S+){4}\t([0-9A-F]{8})/gm;
-/** The destination, its length, the gateway, the metric, the flags and the device. */
+/** A row of /proc/net/ipv6_route. Captures the destination, prefix length, gateway, metric, flags and device. */
 const ROUTE6_ROW: RegExp = /^(\w{32}) (\w{2}) \w{32} \w{2} (\w{32}) (\w{8}) \w{8} \w{8} (\w{8}) +(\S*)/gm;
 const RTF_GATEWAY = 0x2;
 const RTF_REJECT = 0x200;
 const RTF_LOCAL = 0x8000_0000;
-/** The name and the bytes sent. */
+/** A row of /proc/net/dev. Captures the device's name and the bytes sent. */
 const DEVICE_ROW: RegExp = /^ *(\S+): *(?:\d+ +){8}(\d+)/gm;
 const ADDRESS_ROW: RegExp = /-- ([\d.]+)\n(?: +\/.*\n)*? +\/32 host LOCAL/g;
 
@@ -58,7 +58,7 @@ export function parseNetworkStack(
   }));
   const rows = [...files.route.matchAll(ROUTE_ROW)];
   const rows6 = [...files.route6.matchAll(ROUTE6_ROW)];
-  // Every namespace has a loopback device.
+  // Every namespace has a loopback device, so an empty device list means that the file could not be read.
   if (devices.length === 0 || rows.length + rows6.length > ROUTES_MAX) return null;
   const addresses = [...files.trie.matchAll(ADDRESS_ROW)].flatMap(([, text = '']) => parseIp(text) ?? []);
   const entries6 = rows6.map(parseRoute6).sort((a, b) => a.metric - b.metric);

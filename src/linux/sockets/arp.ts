@@ -7,7 +7,7 @@ import * as libc from '../syscalls/libc.ts';
 import { SOCK_DGRAM, Socket } from '../syscalls/socket.ts';
 
 export interface ArpRequest {
-  /** Receivers that have an entry for this address point it to the device. */
+  /** The sender address. Receivers that have an ARP entry for it update the entry to the device's MAC. */
   readonly sender: Ip;
   readonly target: Ip;
 }

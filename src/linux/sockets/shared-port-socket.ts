@@ -1,7 +1,8 @@
 /**
- * Sends and receives UDP datagrams on a port that another socket owns, by means of a raw socket. They share that socket's
- * NAT mappings and firewall rules. The owner gets a copy of each, and has to ignore it. A packet filter passes only
- * datagrams of one length with a given first word, so that the owner's traffic never wakes this process.
+ * Uses a raw socket to send and receive UDP datagrams on a port that another socket owns. The datagrams share the
+ * owner's NAT mappings and firewall rules. The owner gets a copy of each incoming datagram, and has to ignore it.
+ * A socket filter passes only datagrams of one length with a given first word, so that the owner's traffic never
+ * wakes this process.
  */
 import { constants } from 'node:os';
 import { internetChecksum } from '../../lib/net/checksum.ts';

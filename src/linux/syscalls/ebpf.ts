@@ -94,7 +94,7 @@ const programQuery = command(16, {
   attachFlags: U32,
   ids: POINTER,
   count: U32,
-  // The kernel writes to these further fields whatever size it is told.
+  // Reserve room for the remaining fields, which the kernel writes regardless of the size passed to bpf(2).
   rest: 'uint8_t [36]',
 });
 const objectInfo = command(15, { fd: U32, bytes: U32, info: POINTER });
@@ -206,8 +206,8 @@ export class BpfMap extends Descriptor {
         if (encodedCommand(SYS_BPF, MAP_LOOKUP, attributes, byteLength) === 0) return true;
         if (errno() === constants.errno.ENOENT) return false;
       }
-      // Repeat the failed call through `lookup`, which throws the error. Naming both buffers here also keeps them
-      // alive.
+      // Repeat the failed call through `lookup`, which throws the error. This reference to both buffers also keeps
+      // them from being garbage collected.
       return this.lookup(key, value);
     };
   }
@@ -264,7 +264,7 @@ export function isMap(fd: number, { type, keyBytes, valueBytes, entries }: MapDe
   return Object.entries(want).every(([name, value]) => lines.includes(`${name}:\t${value}`));
 }
 
-/** The number of processors that the kernel has room for. The file has ranges, such as `0-3,8`. */
+/** The number of possible CPUs. The sysfs file lists them as ranges, such as `0-3,8`. */
 function possibleCpus(): number {
   const ranges = readFileSync('/sys/devices/system/cpu/possible', 'latin1').trim().split(',');
   return ranges.reduce((sum, range) => {

@@ -6,7 +6,10 @@
 import { glibcMalloc, type Malloc } from './libc.ts';
 
 const M_TRIM_THRESHOLD = -1;
-/** The free space at the end of an arena that glibc keeps. It would otherwise raise this to twice the largest block freed. */
+/**
+ * The free space that glibc keeps at the end of an arena. Unless it is set, glibc raises this threshold to twice the
+ * largest block freed.
+ */
 const KEPT_BYTES: number = 256 << 10;
 const TRIM_EVERY_MS = 10_000;
 

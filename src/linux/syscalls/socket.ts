@@ -81,7 +81,7 @@ export class Socket {
   }
 
   /**
-   * Stops the calls of `onReadable`. A listener that leaves data waiting for a while must do that, or the
+   * Stops the calls of `onReadable`. A listener that leaves data unread for a while must call this method, or the
    * event loop would spin.
    */
   stopListening(): void {

@@ -26,13 +26,13 @@ export class DescriptorStore {
     for (const [place, name] of (LISTEN_FDNAMES?.split(':') ?? []).entries()) {
       const fd = firstFd + place;
       this.#names.add(name);
-      // If a wrapper script has closed the descriptor, its number is now one of Node's own.
+      // Check the type: if a wrapper script has closed the descriptor, Node has reused its number.
       if (holds(() => /^(socket:|anon_inode:bpf)/.test(readlinkSync(`/proc/self/fd/${fd}`))))
         this.#untaken.set(name, fd);
     }
   }
 
-  /** How many descriptors systemd has, unless it has refused some. */
+  /** How many descriptors the store should hold, including any that could not be sent or that systemd has refused. */
   get offered(): number {
     return this.#names.size + this.#unsent.size;
   }
@@ -56,7 +56,7 @@ export class DescriptorStore {
   put(name: string, fd: number): void {
     if (this.#socket === undefined) return;
     this.remove(name);
-    // By default systemd drops a descriptor that polls as an error, as an eBPF map does.
+    // Send FDPOLL=0, because by default systemd drops a descriptor that polls as an error, as an eBPF map does.
     if (this.#send(`FDSTORE=1\nFDPOLL=0\nFDNAME=${name}`, fd)) this.#names.add(name);
     else this.#unsent.add(name);
   }

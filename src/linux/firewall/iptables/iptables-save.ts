@@ -1,6 +1,6 @@
 /**
- * Reads iptables' rules, and finds out what this host lacks of iptables. The agent, `doctor` and `why` all use this
- * file, and the result is not stored: a host that gets iptables later uses it from the next reading on.
+ * Reads iptables' rules, and finds out whether iptables is usable on this host. The agent, `doctor` and `why` all use
+ * this file. The result is not cached, so an iptables that is installed later is used from the next read on.
  */
 import { EXIT, TsflannelError } from '../../../lib/errors.ts';
 import type { Family } from '../../../lib/net/ip.ts';
@@ -15,7 +15,7 @@ export interface SavedIptables {
   /** The output of iptables-save; empty if iptables is not installed. */
   readonly text: string;
   readonly lacks: IptablesLack | null;
-  /** The tables that iptables cannot read and that need nothing from it, so nft's listing stands for them. */
+  /** The tables that iptables cannot read and in which the agent needs no chain. nft's listing of them is used. */
   readonly nativeTables: readonly string[];
 }
 
@@ -35,8 +35,8 @@ const EMPTY_LEGACY_BYTES_MAX = 1_024;
 const NO_EXTENSION = /conntrack revision \d+ not supported|Couldn't load match/;
 
 /**
- * Runs iptables-save, and finds out what the host lacks of iptables. Throws TsflannelError if the tool fails,
- * or if it is missing although this host has rules that need it.
+ * Runs iptables-save, and finds out why iptables is unusable, if it is. Throws TsflannelError if the tool fails, or
+ * if it is missing although this host has rules that need it.
  */
 export async function saveIptables(
   run: Exec,
@@ -74,7 +74,8 @@ async function lacksModules(run: Exec, family: Family, saved: string): Promise<b
   // A conntrack rule proves that the extension exists, unless restored-tables.ts has translated it from a native rule.
   if (saved.includes(' -m conntrack ') && !saved.includes(REBUILT_NOTE)) return false;
 
-  // For its help text, iptables asks the kernel for the match. Unlike a trial rule, that creates no table.
+  // Probe with `--help`, for which iptables asks the kernel for the match. Unlike a trial rule, this creates no
+  // table.
   const command = [IPTABLES[family], '-m', 'conntrack', '--help'];
   const result = await run(command);
   if (NO_EXTENSION.test(result.stderr)) return true;
@@ -83,7 +84,7 @@ async function lacksModules(run: Exec, family: Family, saved: string): Promise<b
   return false;
 }
 
-/** The incompatible tables `filter` and `nat`, unless they hide chains that the agent has to see. */
+/** Returns `filter` and `nat`, each only if iptables cannot read it and it holds no chain that the agent has to see. */
 async function findNativeTables(
   run: Exec,
   family: Family,

@@ -19,7 +19,10 @@ export const IPTABLES = { 4: 'iptables', 6: 'ip6tables' } as const;
  */
 export type IptablesLack = 'program' | 'modules' | 'table';
 
-/** The only chain of `nat` that tsflannel repairs and removes, and so has to see even without a jump to it. */
+/**
+ * flannel's masquerade chain. It is the only chain of `nat` that tsflannel repairs and removes, so it must be listed
+ * even if no rule jumps to it.
+ */
 export const FLANNEL_NAT_CHAIN = 'FLANNEL-POSTRTG';
 
 /**
@@ -112,7 +115,10 @@ export function jumpLast(table: ChainTable, parent: string, chain: string): read
   return [...jumps.map(() => `-D ${parent} -j ${chain}`), jump];
 }
 
-/** The table after the `-I` and `-D` lines among `lines`, for later lines of the same transaction that use positions. */
+/**
+ * The table after applying the `-I` and `-D` lines among `lines`. Later lines of the same transaction take their rule
+ * positions from it.
+ */
 export function afterChanges(table: ChainTable, lines: readonly string[]): ChainTable {
   const changed = new Map(table);
   for (const line of lines) {

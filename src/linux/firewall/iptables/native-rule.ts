@@ -53,8 +53,8 @@ export function asIptablesRule(chain: string, nftRule: string): string {
 }
 
 /**
- * Translates conditions up to the first unknown one. What follows may be a part of that one, as `ip daddr` is
- * in `ct original ip daddr`.
+ * Translates conditions up to the first unknown one. It stops there because text that looks like a known condition
+ * may be part of the unknown one, as `ip daddr` is in `ct original ip daddr`.
  */
 function takeMatches(conditions: string): { readonly options: readonly string[]; readonly rest: string } {
   const taken = new Map<Match, string>();

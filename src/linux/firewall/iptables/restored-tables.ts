@@ -1,8 +1,8 @@
 /**
- * Reads the tables of iptables that a saved `nft list ruleset` has restored, as at a boot with
- * /etc/nftables.conf. Their conntrack matches come back as native rules, and one such rule makes
- * iptables-save leave out the whole table. iptables still changes that table and lists its other chains, so
- * Docker keeps working. With the table rebuilt chain by chain, tsflannel does too.
+ * Reads iptables tables that were restored from a saved `nft list ruleset`, as at a boot with /etc/nftables.conf.
+ * Their conntrack matches come back as native nftables rules, and one such rule makes iptables-save leave out the
+ * whole table. iptables can still change that table and list its other chains, so Docker keeps working. This module
+ * rebuilds the table's listing chain by chain, so that tsflannel keeps working too.
  */
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, isCrash } from '../exec.ts';
@@ -22,7 +22,10 @@ export const REBUILT_NOTE = "# Rebuilt from nft's listing";
  * Native rules in `nat` are read from nft.
  */
 const TABLES = ['filter', 'raw', 'mangle', 'security'];
-/** The most chains of a table that is rebuilt, because each takes a process. A table with more stays unreadable. */
+/**
+ * The most chains that a rebuilt table may have, because listing each chain starts a process. A table with more
+ * stays unreadable.
+ */
 const CHAINS_MAX = 256;
 const PLAIN_NAME = /^\w[\w.-]*$/;
 /**

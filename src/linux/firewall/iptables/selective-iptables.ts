@@ -48,7 +48,8 @@ export class SelectiveIptables {
       for (const { name } of tables) saved += await this.#saveTable(IPTABLES[family] + variant, name);
       return saved;
     } catch (error) {
-      // A chain has just gone, or `nat` has native rules, which iptables-save reports.
+      // Fall back to iptables-save. Either a chain was just deleted, or `nat` has native nftables rules, which
+      // iptables-save reports.
       if (isRefusal(error)) return null;
       throw error;
     }

@@ -1,19 +1,20 @@
 /**
- * Deletes rules from a chain that iptables cannot parse. iptables finds the rule to delete by parsing all earlier ones,
- * so a native test of a MAC address in FORWARD would keep tsflannel's jumps there forever. nft deletes them by their
- * handles instead: a position could be another program's rule a moment later.
+ * Deletes rules from a chain that iptables cannot parse. iptables finds the rule to delete by parsing all earlier
+ * ones, so a native nftables rule in FORWARD, such as a MAC address match, would keep tsflannel's jumps there
+ * forever. This module deletes them with nft, by handle: a position could refer to another program's rule a moment
+ * later.
  */
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, output, runNft } from '../exec.ts';
 import { FAMILY_WORDS, terseListing } from '../nft/nft-text.ts';
 import { asIptablesRule } from './native-rule.ts';
 
-/** Matches a rule's comment, which the translation of nft's listing lacks. */
+/** Matches an iptables rule's comment, which is missing from a rule that is translated from nft's listing. */
 const COMMENT = / -m comment --comment ("[^"]*"|\S+)/;
 
 /**
- * Carries out the deletions from unparsable chains in one table's input for iptables-restore, and returns the rest.
- * Throws TsflannelError.
+ * Uses nft to run the `-D` lines of `input` that concern unparsable chains, and returns the remaining lines. `input`
+ * is the iptables-restore input for one table. Throws TsflannelError.
  */
 export async function deleteFromUnparsedChains(
   run: Exec,

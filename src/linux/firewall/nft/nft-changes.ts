@@ -10,7 +10,7 @@ import { missingFrom } from '../../../lib/collections/set-union.ts';
 import { type Chain, changesByItself, hasFlag, type NamedSet, type Table } from './nft-description.ts';
 import { setKeyword, tableText } from './nft-text.ts';
 
-/** The sets or chains of two tables, matched by name. Those that are the same object are left out. */
+/** The sets or chains of two tables, matched by name. An object that both tables share is left out. */
 interface Matched<T> {
   readonly added: readonly T[];
   readonly removed: readonly T[];
@@ -45,8 +45,8 @@ export function tableChanges(name: string, before: Table, after: Table): readonl
 }
 
 /**
- * The commands that refill a table which has the sets, chains and hooks of `before`, but unknown elements and rules.
- * Null where `tableChanges` is.
+ * The commands that turn a table into `after` if it has the sets, chains and hooks of `before`, but unknown
+ * elements and rules. Null whenever `tableChanges` returns null.
  */
 export function tableRefill(name: string, before: Table, after: Table): readonly string[] | null {
   if (tableChanges(name, before, after) === null) return null;
@@ -86,7 +86,7 @@ function onlyGrows({ before, after }: Matched<Chain>['kept'][number]): boolean {
   return before.rules.every((rule, at) => rule === after.rules[at]);
 }
 
-/** Whether a set's timeout limits how long the rules apply. Only replacing the table starts it again. */
+/** Whether a set's timeout limits how long the rules apply. Only replacing the table restarts that timeout. */
 function isCountdown(set: NamedSet): boolean {
   return hasFlag(set, 'timeout') && !hasFlag(set, 'dynamic');
 }

@@ -59,7 +59,10 @@ export function hasObjectsOf({ frame }: Listing, { sets, chains }: Table): boole
   return isDeepStrictEqual(frame.match(/^\t\w.*/gm)?.sort() ?? [], described.sort());
 }
 
-/** Whether a listing reads like the description. False says nothing: nft may spell the same table differently. */
+/**
+ * Whether the text of a listing matches the description. False does not prove a difference, because nft may spell the
+ * same table differently.
+ */
 export function spelledAlike(listing: Listing, name: string, table: Table): boolean {
   const wanted = parseListing(tableText(name, table), table);
   return (

@@ -67,7 +67,7 @@ export interface Table {
 export type Recheck =
   /** The TCP connections with an end in the range, in which conntrack may have mistaken the server for the client. */
   | { readonly kind: 'mid-stream'; readonly range: Cidr }
-  /** All TCP connections from one address to a range, apart from a part of it. */
+  /** All TCP connections from the address `from` to the range `to`, unless the destination is in `except`. */
   | { readonly kind: 'forbidden'; readonly from: Ip; readonly to: Cidr; readonly except: Cidr }
   /** The VXLAN flows to this port whose source was translated. */
   | { readonly kind: 'tunnel'; readonly port: number };

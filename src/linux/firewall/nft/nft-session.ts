@@ -25,11 +25,17 @@ const PROMPT = 'nft> ';
 const LIST_TABLES_LINE = LIST_TABLES.slice(1).join(' ');
 const TIMEOUT_MS = 5_000;
 const REPLY_CHARACTERS_MAX: number = 4 << 20;
-/** The input after which the process is replaced, because nft keeps every line in its history, at several bytes a character. */
+/**
+ * The process is replaced after this many characters of input, because nft keeps every line in its history, at
+ * several bytes a character.
+ */
 const HISTORY_CHARACTERS_MAX: number = 256 << 10;
 /** The longest line. nft's line editor takes a system call for each character, so a new process is faster for a longer script. */
 const LINE_CHARACTERS_MAX: number = 32 << 10;
-/** The length of a listing after which the process is replaced, because nft keeps a hundred times as much memory. */
+/**
+ * The process is replaced after a listing longer than this, because nft keeps about a hundred times the listing's
+ * size in memory.
+ */
 const KEPT_REPLY_CHARACTERS_MAX: number = 64 << 10;
 
 export class NftSession {

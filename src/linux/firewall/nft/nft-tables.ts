@@ -31,11 +31,14 @@ import { type TableWatch, TableWriter } from './table-writer.ts';
 
 type Watch = TableWatch & Pick<RulesetWatch, 'generation' | 'onChange'>;
 
-/** How often the tables are read back although no event suggests a change to them, provided that any rule has changed. */
+/**
+ * The interval for reading the tables back, in case a change to them was missed. The check is skipped if the host's
+ * ruleset has not changed at all.
+ */
 const CHECK_MS = 5 * 60_000;
 /**
- * The most deletions in one transaction. They and their events fit into a socket's buffer, also in a user
- * namespace.
+ * The most set elements deleted in one transaction, so that the request and its events fit into a socket's buffer, even
+ * in a user namespace.
  */
 const DELETIONS_MAX = 1_024;
 
@@ -47,11 +50,14 @@ export interface TableClaim {
    * The outcome covers all writes since the previous call, also the repairs in the background.
    */
   set(tables: readonly Table[], ...fallbacks: readonly (readonly Table[])[]): Promise<Outcome>;
-  /** Which argument of `set` the kernel has, counted from 0. Null if none: the kernel then keeps the earlier tables. */
+  /**
+   * The index of the argument of `set` that is in the kernel: 0 for `tables`, 1 for the first fallback. Null if none
+   * was accepted: the kernel then keeps the earlier tables.
+   */
   readonly choice: number | null;
   /** Why the kernel does not have `tables`, usually a TsflannelError; null if it has them. */
   readonly error: unknown;
-  /** Reads what the kernel has now of the table in the claim's first family, also before the first `set`. */
+  /** Reads the table of the claim's first family from the kernel. Works before the first `set` too. */
   inspect(): Promise<TableContent>;
 }
 
@@ -268,7 +274,7 @@ export class NftTables {
   async #sync(claim: Claim): Promise<void> {
     if (this.#isPassive()) return;
     const isDue = performance.now() >= claim.retryAtMs;
-    // During a pause, only the fallback that is in use gets repaired.
+    // Until the next retry is due, only the fallback that is in use gets repaired.
     const first = isDue ? 0 : (claim.choice ?? claim.choices.length);
     const { choice, error } = await this.#writeFirstAccepted(claim, first);
     claim.choice = choice;
@@ -289,7 +295,7 @@ export class NftTables {
         return { choice, error };
       } catch (failure) {
         error ??= failure;
-        // An nft that hangs or crashes says nothing about the rules.
+        // Try a fallback only if the rules were rejected. An nft that hangs or crashes says nothing about them.
         if (!isRefusal(failure)) break;
       }
     }

@@ -16,9 +16,9 @@ export const FAMILY_WORDS = {
 } as const;
 
 /**
- * The match for TCP to put before `tcp flags` and the like, in an IPv4 rule that most packets meet. The kernel reads
- * the header's field inline, whereas nft would otherwise have it call a function for the protocol. nft does not list
- * it.
+ * The match for TCP to put before `tcp flags` and the like, in an IPv4 rule that most packets traverse. The kernel
+ * evaluates this match inline, whereas the protocol match that nft would add implicitly costs a function call. nft
+ * omits this match when it lists the rule.
  */
 export const IPV4_TCP = 'ip protocol tcp';
 
@@ -38,7 +38,10 @@ export function dropTable(family: string, name: string): string {
   return `table ${family} ${name}\ndelete table ${family} ${name}\n`;
 }
 
-/** The end of a script for which nft reads no table (scoped-writes.ts). The kernel removes the table `name` when nft exits. */
+/**
+ * The commands to append to a script so that nft reads no existing table (see scoped-writes.ts). They create and list
+ * the empty table `name`, which the kernel removes when nft exits.
+ */
 export function emptyScope(name: string): string {
   return `table ip ${name} { flags owner; }; list table ip ${name}`;
 }
@@ -221,7 +224,7 @@ function priorityText(stage: Stage): string {
   return String(stage.priority);
 }
 
-/** The names that every version of nft knows at a hook. */
+/** The named priorities that every version of nft knows at a hook. */
 function namedPriorities({ family, hook }: Stage): Readonly<Record<string, number>> {
   if (family === 'arp') return { filter: 0 };
   if (family === 'bridge') return { filter: -200, ...(hook === 'prerouting' && { dstnat: -300 }) };

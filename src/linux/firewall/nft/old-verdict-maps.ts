@@ -1,6 +1,7 @@
 /**
- * Has an old nft declare verdict maps with `type`, which is safe when such a version writes it. With `typeof`, nft 1.0.2 lists
- * them wrongly and cannot add a rule that uses one. Listings are translated back, so callers see only one spelling.
+ * Rewrites the declarations of verdict maps from `typeof` to `type` for old versions of nft. With `typeof`, nft 1.0.2
+ * lists such maps wrongly and cannot add a rule that uses one. Listings are translated back, so callers see only one
+ * spelling.
  */
 import type { Exec } from '../exec.ts';
 import { isOwnTable } from './nft-description.ts';
@@ -9,8 +10,9 @@ import { plainType, portable } from './nft-text.ts';
 const WITH_TYPEOF = /(?<=^\t\t)typeof .* : verdict$/gm;
 const WITH_TYPE = /(?<=^\t\t)type (?:(?:ifname|ipv[46]_addr) [.:] )+verdict$/gm;
 /**
- * Matches the versions that need this. Distributions still patch later ones, which may then record `type` as
- * 1.1.2 does.
+ * Matches the nft versions that get `type`, which is safe when they write it. From 1.1.2 on, nft records `type` in a
+ * form that crashes older versions. Versions in between are left out, because distributions still patch them and may
+ * backport that change.
  */
 const OLD_VERSION = /^nftables v1\.0\.[0-8]\b/;
 

@@ -1,9 +1,11 @@
 /**
- * Keeps nft away from other programs' tables when it writes. nft first reads the sets of all tables, and up to 1.1.1 it crashes
- * on those of a newer version. To change one element, it also fetches every range in those sets, which takes a second for 100,000.
- * But if a script ends by listing a table, nft reads only that one: the script's *scope*.
+ * Keeps nft from reading other programs' tables during a write. nft first reads the sets of all tables, and versions up
+ * to 1.1.1 crash on sets that a newer nft has created. To change one element, nft also fetches every range in those
+ * sets, which takes a second for 100,000 ranges. But if a script ends by listing a table, nft reads only that table:
+ * the script's *scope*.
  *
- * That is undocumented, and takes a process for each write, so it begins only with a crash or with many ranges.
+ * This behaviour is undocumented and needs a new nft process for each write, so scopes are used only after nft has
+ * crashed, or while foreign sets hold many ranges.
  */
 import { randomBytes } from 'node:crypto';
 import { groupBy } from '../../../lib/collections/group-by.ts';
@@ -22,7 +24,8 @@ export function scopingExec(run: Exec, watch: Pick<RuleChanges, 'hasManyForeignR
     if (argv[0] !== 'nft' || input === undefined) return await run(argv, input);
     if (!hasCrashed && /^(add|delete) element /m.test(input) && watch?.hasManyForeignRanges()) {
       const result = await runScoped(run, input);
-      // Linux before 5.12 refuses the empty scope of a replacement, which then takes the slow way.
+      // Linux before 5.12 rejects the empty scope of a script that replaces tables. Such a script is retried below
+      // without a scope.
       if (result.code === 0 || editedTables(input).length > 0) return result;
     }
     try {
@@ -36,7 +39,7 @@ export function scopingExec(run: Exec, watch: Pick<RuleChanges, 'hasManyForeignR
 }
 
 async function runScoped(run: Exec, script: string): Promise<ExecResult> {
-  // A script has one scope. So edits in several families are one transaction for each.
+  // A script can have only one scope, so edits in several address families run as one transaction per family.
   for (const part of editedTables(script).length > 1 ? splitByFamily(script) : [script]) {
     const result = await run(['nft', '--terse', '-f', '-'], `${part}${scopeOf(part)}\n`);
     if (result.code !== 0) return result;
@@ -44,7 +47,10 @@ async function runScoped(run: Exec, script: string): Promise<ExecResult> {
   return { code: 0, stdout: '', stderr: '' };
 }
 
-/** The ending that limits nft to the table that a script edits. To delete or replace tables, nft has to read none. */
+/**
+ * The last line for a script, which limits nft to reading the table that the script edits. A script that only deletes
+ * or replaces tables gets an empty scope, because nft need not read any table for it.
+ */
 function scopeOf(script: string): string {
   const [edited] = editedTables(script);
   return edited === undefined

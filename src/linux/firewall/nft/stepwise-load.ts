@@ -20,7 +20,7 @@ import { dropTable, tableText } from './nft-text.ts';
 /** The size of the pieces into which a table is split. Each piece fits into a transaction. */
 const ELEMENTS_PER_PIECE = 64;
 const RULES_PER_PIECE = 4;
-/** How many pieces a transaction starts with. One that turns out too long is halved. */
+/** The initial number of pieces per transaction. It is halved whenever a transaction turns out too long. */
 const PIECES_PER_TRANSACTION = 128;
 
 export interface StepwiseLoad {

@@ -1,6 +1,6 @@
 /**
- * What the kernel has of one of tsflannel's tables, whichever agent wrote it. Features use this class instead of
- * searching nft's text, and only before an agent's first write or after a failed write. Pure.
+ * The content of one of tsflannel's tables in the kernel, whichever agent wrote it. Features use this class instead
+ * of searching nft's text, and only before an agent's first write or after a failed write. Pure.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { type NftChain, parseNftRuleset } from './nft-chains.ts';
@@ -50,7 +50,7 @@ export class TableContent {
     return this.#listing.elements.get(set) ?? [];
   }
 
-  /** The interfaces with which the elements of a set begin; by default those of any set. */
+  /** The interface names in the first field of the elements of `set`, or of all sets if `set` is omitted. */
   interfaces(set?: ObjectName): ReadonlySet<string> {
     const elements = set === undefined ? [...this.#listing.elements.values()].flat() : this.elements(set);
     return new Set(elements.flatMap((element) => /^"([^"]+)"/.exec(element)?.[1] ?? []));

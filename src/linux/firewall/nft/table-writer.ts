@@ -38,7 +38,7 @@ export interface TableWriterOptions {
   readonly onRepair: (family: TableFamily) => void;
 }
 
-/** What the kernel has for as long as the table has this version. */
+/** A table's content in the kernel, valid for as long as the table has this version. */
 interface Known {
   readonly table: Table;
   readonly version: number;
@@ -79,13 +79,16 @@ export class TableWriter {
     this.#options = options;
   }
 
-  /** Brings the kernel to these tables, and removes those of the other families. Throws TsflannelError. */
+  /** Writes the wanted tables to the kernel, and removes the tables of other families. Throws TsflannelError. */
   async write(wanted: readonly Table[]): Promise<void> {
     const wasUndisturbed = await this.#writeOnce(wanted);
     if (!wasUndisturbed) await this.#writeOnce(wanted);
   }
 
-  /** Lists the tables whatever the events say, so that the next `write` repairs them. Throws TsflannelError. */
+  /**
+   * Lists the tables even if no event reported a change, so that the next `write` repairs any damage. Throws
+   * TsflannelError.
+   */
   async check(): Promise<void> {
     for (const [family, known] of this.#known) {
       const listing = await this.#list(known.table);
@@ -99,7 +102,10 @@ export class TableWriter {
     }
   }
 
-  /** Counts one of our own transactions on a set that packets fill, so that it is not taken for a foreign change. */
+  /**
+   * Advances the known version after tsflannel has changed a dynamic set (one that packets fill), so that the
+   * transaction is not taken for a foreign change.
+   */
   noteRecordChange(family: TableFamily): void {
     const known = this.#known.get(family);
     if (known !== undefined) this.#known.set(family, { ...known, version: known.version + 1 });
@@ -215,7 +221,8 @@ export class TableWriter {
     } catch (error) {
       if (isTooLong(error)) return await this.#runStepwise(wanted);
       if (writes.every((write) => write.kind === 'replace' && !write.carryOver)) throw error;
-      // Another program may have just damaged a table, or nft may refuse the elements that are carried over.
+      // Retry with plain replacements: another program may have just damaged a table, or nft may have rejected the
+      // carried-over elements.
       return await this.#run(replacements(writes.map(({ table }) => table)), removals, wanted);
     }
   }
@@ -231,13 +238,16 @@ export class TableWriter {
       await load();
     } catch (error) {
       if (!isRefusal(error)) throw error;
-      // Another program may have flushed the rules between two steps.
+      // Retry once, because another program may have flushed the rules between two steps.
       await load();
     }
     return replacements(tables);
   }
 
-  /** Lists a table that was written whole, to recognise it later, because each version of nft has its own spelling. */
+  /**
+   * Lists a table that was written whole, and keeps the listing for later comparisons. The listing cannot be predicted,
+   * because each version of nft formats rules differently.
+   */
   async #learnListing(write: Write, versionBefore: number | undefined): Promise<void> {
     const { table } = write;
     const version = this.#versionOf(table.family);

@@ -107,9 +107,9 @@ function isOpen({ tcpState }: ConntrackEntry): boolean {
 }
 
 /**
- * Whether an established entry has only the short timeout for unacknowledged data. An entry whose timeout is within
- * that of `close` does not count: some kernels give this timeout to a connection that was reset, yet leave its state
- * established.
+ * Whether an established entry has only the short timeout for unacknowledged data. An entry that expires within
+ * `timeouts.close` does not count: some kernels give the close timeout to a connection that was reset, yet leave its
+ * state established.
  */
 function expiresEarly({ tcpState, timeout }: ConntrackEntry, timeouts: TcpTimeouts): boolean {
   if (tcpState !== TCP_STATE.established || timeout === null) return false;

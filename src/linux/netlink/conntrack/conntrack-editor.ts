@@ -37,7 +37,10 @@ export class ConntrackEditor implements Disposable {
     this.#request(entryRequest(CT_MSG.delete, NLM_F.ack, tuple), ENOENT);
   }
 
-  /** Creates the entry of an open TCP connection without NAT, unless a packet has just created another. */
+  /**
+   * Creates the entry of an established TCP connection without NAT. Does nothing if the tuple already has an entry,
+   * which a packet may just have created.
+   */
   createEstablished(fromClient: Tuple, timeoutSeconds: number): void {
     this.#request(establishedEntryRequest(fromClient, timeoutSeconds), EEXIST);
   }
@@ -46,7 +49,7 @@ export class ConntrackEditor implements Disposable {
     this.#socket.close();
   }
 
-  /** The kernel's response; null if that is the tolerated error. */
+  /** Sends a request and returns the kernel's response; null if the request fails with `toleratedErrno`. */
   #request(request: Request, toleratedErrno: number): Message | null {
     const [response] = this.#socket.ask(request, OP);
     if (response === undefined) throw malformed(OP, 'it is empty');

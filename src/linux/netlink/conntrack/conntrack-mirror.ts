@@ -34,8 +34,8 @@ export class ConntrackMirror implements Disposable {
   /** The mirrored entries, by `entryKey`. */
   readonly #entries = new Map<string, ConntrackEntry>();
   /**
-   * The socket that holds the events since `#entries` was current, without waking this process. Null while
-   * nothing is mirrored.
+   * The socket that queues the conntrack events since the last update of `#entries`, without waking this process.
+   * Null while nothing is mirrored.
    */
   #events: NetlinkSocket | null = null;
   #dumpedAtMs = 0;

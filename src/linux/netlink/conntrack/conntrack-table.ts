@@ -113,8 +113,9 @@ export function lookUpEntry(socket: NetlinkSocket, request: Request): ConntrackE
 }
 
 /**
- * Collects the entries that are deleted without having seen a reply. That is the only trace of a refused TCP connection,
- * because the kernel deletes its entry when the RST arrives. The events wait in the socket's buffer and wake nobody.
+ * Collects the conntrack entries that the kernel deletes before they have seen a reply. The deletion event is the
+ * only trace of a refused TCP connection, because the entry is deleted when the RST arrives. The events stay in the
+ * socket's buffer until `take` is called, and do not wake the process.
  */
 export class UnrepliedEnds implements Disposable {
   readonly #socket = new NetlinkSocket(NETLINK_NETFILTER, (socket) => {

@@ -29,8 +29,8 @@ export const CTA_PROTOINFO_TCP_STATE = 1;
 const CTA_PROTOINFO_TCP_FLAGS_ORIGINAL = 4;
 const CTA_PROTOINFO_TCP_FLAGS_REPLY = 5;
 /**
- * IP_CT_TCP_FLAG_*. An entry that began in mid-connection has `liberal` (no window checks) but not `windowScale`, which
- * takes a SYN.
+ * The TCP flags of an entry (IP_CT_TCP_FLAG_*). An entry that began in mid-connection has `liberal` (no window
+ * checks) but not `windowScale`, which is only set from a SYN.
  */
 const TCP_FLAG = { windowScale: 0x1, liberal: 0x8 } as const;
 const HEADER_BYTES = 4;
@@ -85,7 +85,7 @@ export function isTranslated({ status }: ConntrackEntry): boolean {
   return (status & (CT_STATUS.srcNat | CT_STATUS.dstNat)) !== 0;
 }
 
-/** Writes a tuple as the attribute `type`. Its protocol has ports, or it is that of an ICMPv4 echo request. */
+/** Writes a tuple as the attribute `type`. The tuple must be of a protocol with ports, or of an ICMPv4 echo request. */
 function writeTuple(writer: MessageWriter, type: number, tuple: Tuple): void {
   const isV4 = ipFamily(tuple.src) === 4;
   writer.nested(type, () => {
@@ -117,7 +117,10 @@ export function entryRequest(type: number, flags: number, tuple: Tuple, more?: R
   return { type, flags, write };
 }
 
-/** What identifies the entry of a message, for any protocol: its family, original tuple and zone, one byte per character. */
+/**
+ * A key that identifies the entry in a message, for any protocol: the raw bytes of its family, original tuple and
+ * zone, as a Latin-1 string.
+ */
 export function entryKey(data: Buffer, start: number, end: number): string {
   let key = data.toString('latin1', start, start + NFGENMSG_BYTES);
   for (let at = start + NFGENMSG_BYTES; at < end; at = align(attributeEnd(data, at))) {

@@ -14,8 +14,8 @@ import { listLinksWithPeers } from './bridge-ports.ts';
 const UNREADABLE = ['EINVAL', 'EACCES'];
 
 /**
- * One list for each network namespace that has a veth on the bridge, with the global addresses of that veth.
- * A bridge has at most 1,023 ports. Throws a NetlinkError.
+ * The global addresses of the veths attached to the bridge, as one list for each network namespace. The number of lists
+ * is bounded, because a bridge has at most 1,023 ports. Throws a NetlinkError.
  */
 export async function readAttachedAddresses(bridge: string): Promise<readonly (readonly Ip[])[]> {
   const handle = new NetlinkHandle();

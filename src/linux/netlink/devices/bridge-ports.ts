@@ -22,9 +22,9 @@ export interface BridgePort {
 }
 
 export interface LinkWithPeer extends Link {
-  /** The id of the network namespace that has a veth's other end; null for this one. */
+  /** The id of the network namespace of a veth's peer; null if the peer is in the same namespace. */
   readonly peer: number | null;
-  /** The index of that end in its namespace. */
+  /** The interface index of the veth's peer in its namespace. */
   readonly peerIndex: number | null;
   readonly isHairpin: boolean;
 }
@@ -78,7 +78,8 @@ export async function findBridgePorts(
  * which it came in. A port that is gone is no error. Throws a NetlinkError.
  */
 export async function enableHairpin(bridgePrefix: string, pids: readonly number[]): Promise<void> {
-  // Even a write that changes nothing causes a link event, after which this may be called again.
+  // Skip ports that are already in hairpin mode. Even a write that changes nothing causes a link event, which may
+  // trigger this function again.
   const ports = (await findBridgePorts(bridgePrefix, pids)).filter(({ isHairpin }) => !isHairpin);
   const handle = new NetlinkHandle();
   try {

@@ -223,7 +223,7 @@ function required(found: Attributes, type: number): Buffer {
   return data;
 }
 
-/** Reads a number in host byte order. The copy aligns it. */
+/** Reads a 64-bit number in host byte order. The bytes are copied because BigUint64Array needs aligned memory. */
 function u64(data: Buffer | undefined): number {
   return data === undefined ? 0 : Number(new BigUint64Array(Uint8Array.from(data).buffer)[0]);
 }

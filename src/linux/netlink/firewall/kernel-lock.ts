@@ -21,7 +21,7 @@ export function lockKernel(): KernelLock {
     return new PacketLog(LOCK_GROUP, () => undefined, null);
   } catch (error) {
     if (!(error instanceof NetlinkError)) throw error;
-    // The kernel has one error for a group in use and for a missing privilege.
+    // Check for a reader, because the kernel returns the same error for a group in use and for a missing privilege.
     return isKernelLocked() ? 'held' : 'unsupported';
   }
 }

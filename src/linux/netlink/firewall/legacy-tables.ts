@@ -45,7 +45,7 @@ export interface LegacyTableInfo {
   readonly hookBytes: readonly number[];
 }
 
-/** Whether this is the table `nat`, and may have source NAT. */
+/** Whether this is the `nat` table and its POSTROUTING chain has rules, which may do source NAT. */
 export function hasPostroutingRules({ name, hookBytes }: LegacyTableInfo): boolean {
   return name === 'nat' && hookBytes[POSTROUTING] !== 0;
 }

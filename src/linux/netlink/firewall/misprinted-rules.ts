@@ -1,9 +1,10 @@
 /**
- * Finds the native rules that iptables-nft prints wrongly and without a warning. It leaves out sets, maps, most fields
- * of TCP and UDP, and the index of an interface that has gone. It takes any comparison of addresses or of ICMP's type
- * for equality, and keeps only the last test of a field. Its output does not show that, so the kernel's expressions are
- * read. Up to 1.8.7 it also leaves out native tests of ports, marks and all other fields but addresses, interfaces and
- * the protocol. Those versions write their own such tests as extensions, so a native one comes from another program.
+ * Finds the native nftables rules that iptables-nft prints wrongly and without a warning. Its output does not reveal
+ * the errors, so this module reads the rules' expressions from the kernel. iptables-nft leaves out sets, maps, most
+ * fields of TCP and UDP, and the index of a deleted interface. It prints any comparison of addresses or of ICMP's type
+ * as equality, and keeps only the last test of a field. Up to 1.8.7 it also leaves out native tests of ports, marks and
+ * all other fields but addresses, interfaces and the protocol. Those versions write such tests as xtables extensions,
+ * so a native test comes from another program.
  */
 import { setImmediate } from 'node:timers/promises';
 import { serial } from '../../../lib/async/serial.ts';
@@ -43,7 +44,7 @@ const TRANSPORT_FIELDS: Readonly<Record<string, 'port' | 'icmpType' | 'flags'>> 
  */
 const RULES_PER_TURN = 256;
 
-/** For each chain that has a misprinted rule, whether each of its rules is one. */
+/** For each chain that has a misprinted rule, one flag per rule: true if that rule is misprinted. */
 export type Misprints = ReadonlyMap<string, readonly boolean[]>;
 
 /** Finds misprinted rules in the network namespace in which it was created. */
@@ -85,7 +86,7 @@ export class MisprintedRules {
 
 function isMisprinted(expressions: Buffer, family: Family, isOld: boolean): boolean {
   const tested: string[] = [];
-  /** The field of the transport header that was loaded last; undefined after any other. */
+  /** The transport header field that the rule loaded last; undefined if the last load was of any other field. */
   let transport: (typeof TRANSPORT_FIELDS)[string] | undefined;
 
   for (let at = 0; at < expressions.length; at = align(attributeEnd(expressions, at))) {

@@ -78,9 +78,9 @@ export class NftablesEvents {
         this.#read(datagram);
       }
     } catch {
-      // An unreadable event is a lost one.
+      // Treat an unreadable event as lost.
     }
-    // The kernel drops further events, without saying so again, until the socket is empty.
+    // Empty the socket: after an overflow, the kernel silently drops further events until the socket is empty.
     this.#socket.discard();
     this.#listener.onLoss();
   }

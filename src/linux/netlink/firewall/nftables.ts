@@ -96,7 +96,7 @@ export class NftablesGeneration {
     return answer?.type === NLMSG.error && decodeError(answer).errno === constants.errno.ENOENT;
   }
 
-  /** The tables of all families. `nft list tables` of version 1.0 fetches every element of every set as well. */
+  /** The tables of all families. This avoids `nft list tables`, which in version 1.0 also fetches every set element. */
   tables(): readonly TableInfo[] {
     const write = (writer: MessageWriter): void => writer.zeros(NFGENMSG_BYTES);
     try {
@@ -112,7 +112,10 @@ export class NftablesGeneration {
   }
 }
 
-/** The content of each message of a dump, which is valid until the next. Throws a NetlinkError. */
+/**
+ * Yields the payload of each message of a dump. A buffer is valid only until the next is yielded. Throws a
+ * NetlinkError.
+ */
 export function* dump(
   socket: NetlinkSocket,
   request: number,
@@ -129,7 +132,8 @@ export function* dump(
 }
 
 /**
- * The dump size above which ranges count as many: about 2,000, which take nft as long to fetch as it takes to start.
+ * The dump size above which sets count as holding many ranges. It equals about 2,000 ranges, and fetching that
+ * many takes nft as long as its own startup.
  */
 const FEW_RANGES_BYTES_MAX = 80_000;
 
@@ -265,7 +269,7 @@ export function readExpiringElements(name: SetName): readonly ExpiringElement[] 
   }
 }
 
-/** Calls `visit` with the place of each element of a set. Returns false if the kernel has no such set. */
+/** Calls `visit` with the buffer and offset of each element of a set. Returns false if the kernel has no such set. */
 function visitElements(
   socket: NetlinkSocket,
   { family, table, set }: SetName,

@@ -23,14 +23,14 @@ const COPY_PACKET = 2;
 const PACKET_BYTES_MAX: number = 16 << 10;
 /** How many packets are delivered before other work gets its turn, so that a flood does not delay Raft. */
 const BATCH_PACKETS = 32;
-/** This list exists once the kernel has loaded nflog. Only root may read it. */
+/** The kernel's list of nflog readers. It exists once nflog is loaded, and only root may read it. */
 const READERS = '/proc/thread-self/net/netfilter/nfnetlink_log';
 const OP = 'read packets that the firewall logs';
 
 export interface LoggedPacket {
   /** The packet from its IP header on. */
   readonly bytes: Buffer;
-  /** The interfaces by which it has arrived and will leave; null where the hook has none. */
+  /** The indexes of the packet's input and output interfaces; null where the hook has none. */
   readonly inputIndex: number | null;
   readonly outputIndex: number | null;
 }
@@ -74,8 +74,8 @@ export class PacketLog {
 }
 
 /**
- * Decodes a logged packet. With a threshold of 1, a datagram has one message. It is read in place, because
- * this runs for every DNS query.
+ * Decodes a logged packet. A datagram holds one message, because `bindGroup` sets the queue threshold to 1. The message
+ * is not copied, because this runs for every DNS query.
  */
 function readPacket(message: Buffer): LoggedPacket | null {
   if (readU16.call(message, MESSAGE_TYPE_AT) !== NFULNL_MSG_PACKET) return null;

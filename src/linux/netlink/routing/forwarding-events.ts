@@ -17,7 +17,10 @@ export interface ForwardingChange {
   readonly trafficControlOf: readonly number[] | 'all';
 }
 
-/** Listens until the socket is closed. Changes made through `ownPort` are left out. Throws a NetlinkError. */
+/**
+ * Calls `listener` on forwarding changes until the returned socket is closed. Changes made through the netlink port
+ * `ownPort` are left out. Throws a NetlinkError.
+ */
 export function watchForwarding(
   ownPort: number,
   listener: (change: ForwardingChange) => void,

@@ -11,7 +11,7 @@ const NETLINK_XFRM = 6;
 const XFRM_MSG_NEWPOLICY = 19;
 const XFRM_MSG_GETPOLICY = 21;
 const XFRMA_TMPL = 5;
-/** The length of xfrm_userpolicy_info, which begins with the destination, and more offsets in it. */
+/** The length of xfrm_userpolicy_info, and the offsets of its fields. The destination is at offset 0. */
 const POLICY_BYTES = 168;
 const SOURCE_AT = 16;
 const FAMILY_AT = 40;

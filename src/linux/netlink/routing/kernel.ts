@@ -47,7 +47,7 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
   readonly #listeners = new Set<(event: KernelEvent) => void>();
   #indexes: ReadonlyMap<string, number> = new Map();
   #names: ReadonlyMap<number, string> = new Map();
-  /** The names that events have announced since the links were listed. */
+  /** The interface names, by index, that link events have announced since the links were last listed. */
   readonly #announcedNames = new Map<number, string>();
   /** Our routes as they were last listed, so that an unchanged list gives the same object again. */
   #ours: {
@@ -59,7 +59,10 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
   readonly #converted = new Map<RouteMessage, ActualRoute>();
   /** The indexes of vxlan devices. */
   #tunnels: readonly number[] = [];
-  /** The FDB entries of the last `apply` whose events are still to come. They lack our port id, so the filter passes them. */
+  /**
+   * The FDB entries set by the last `apply` whose events are still to come. FDB events lack our netlink port id, so the
+   * event filter cannot drop them as our own.
+   */
   #ownFdbEvents = new Set<string>();
   #macsOn: string | null = null;
   #filterInPlace: EventFilter | null = null;
@@ -94,7 +97,7 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
       lists.push(await this.#handle.routesOf(family, ROUTE_PROTOCOL));
       const all = await this.#handle.rules(family);
       rules.push(...all.filter((rule) => !isBuiltInRule(rule)));
-      // A kernel without the family, or without routing rules, lists none.
+      // An empty list does not count: it means that the kernel lacks this address family or policy routing.
       if (all.length > 0 && !all.some((rule) => rule.priority === 0 && isBuiltInRule(rule)))
         withoutFirstRule.push(family);
     }

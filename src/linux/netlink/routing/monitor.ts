@@ -76,7 +76,7 @@ export class NetlinkMonitor {
   }
 }
 
-/** The events in a datagram. If it cannot be read, anything may have changed. */
+/** The events in a datagram. A malformed datagram counts as an overflow, because anything may have changed. */
 function eventsOf(datagram: Buffer): readonly MonitorEvent[] {
   try {
     return parseMessages(datagram).flatMap((message) => eventOf(message) ?? []);

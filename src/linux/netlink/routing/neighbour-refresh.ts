@@ -1,8 +1,8 @@
 /**
- * Makes the machines on a link learn this host's new IPv4 address. If another machine had the address before, their ARP
- * entries lead there for up to a minute. An ARP request corrects the receiver's entry for the sender's address, but the
- * requests that probes and containers trigger carry another address of this host. An unsolicited announcement would
- * need a packet socket, which the service may not open.
+ * Makes the machines on a link learn this host's new IPv4 address. If another machine had the address before, their
+ * ARP entries point to that machine for up to a minute. An ARP request corrects the receiver's entry for the sender's
+ * address, but the requests that probes and containers trigger carry another address of this host. A gratuitous ARP
+ * would need a packet socket, which the agent may lack permission to open.
  */
 import { ipFamily } from '../../../lib/net/ip.ts';
 import { NTF, NUD } from '../constants.ts';
