@@ -1,4 +1,4 @@
-/** The names of container runtimes, and of Docker's networks and bridges, its own and ours. */
+/** The names of container runtimes, and of the networks and bridges of Docker and tsflannel. */
 
 export type RuntimeName = 'Docker' | 'Podman';
 
@@ -14,5 +14,5 @@ export const NETWORK_DEVICE = 'tsfl0';
 export const DOCKER_BRIDGES: readonly string[] = [DEFAULT_DEVICE, NETWORK_DEVICE];
 /** The bridge of `docker-opts --format cni`. flannel's CNI plugin uses the same name. */
 export const CNI_BRIDGE = 'cni0';
-/** The bridges that a runtime brings up again, so that they keep their subnet while they are down. */
+/** The bridges whose subnet counts as in use even while they are down, because a runtime brings them up again. */
 export const RUNTIME_BRIDGES: readonly string[] = [...DOCKER_BRIDGES, CNI_BRIDGE];

@@ -28,8 +28,8 @@ const BRIDGE_NAME = 'com.docker.network.bridge.name';
 const MTU = 'com.docker.network.driver.mtu';
 const INTERNAL_LABEL = 'io.tsflannel.internal';
 /**
- * Docker's options for a network that accepts any sender, as every network of netavark does. The rules of named networks
- * ignore them.
+ * Docker's options for a network that accepts any sender, as every network of netavark does. Only the network
+ * `tsflannel` is reported with them, because the firewall rules of named networks ignore these options.
  */
 const UNPROTECTED: Readonly<Record<string, string>> = Object.fromEntries(
   FAMILIES.map((family) => [`com.docker.network.bridge.gateway_mode_ipv${family}`, 'nat-unprotected']),
@@ -149,7 +149,7 @@ export function podmanNetwork(request: NetworkRequest, version: string): PodmanN
 function describeNetwork<T extends NetworkDescription>(network: T): T {
   const { name, labels } = network;
   const device = labels[BRIDGE_NAME];
-  // The API gives Podman's default network the name of Docker's, which no podman command accepts.
+  // Restore the name of Podman's default network. The API reports it as `bridge`, which no podman command accepts.
   if (device === undefined)
     return { ...network, name: name === DEFAULT_BRIDGE ? DEFAULT_NETWORK : name, device: null };
   const options = Object.entries(labels).filter(([key]) => key.startsWith('com.docker.network.'));

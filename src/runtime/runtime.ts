@@ -1,6 +1,6 @@
 /**
- * The differences between container runtimes. Everything else is written for Docker's API and in Docker's terms, and asks a
- * `Runtime` where another one departs from them.
+ * The differences between container runtimes. All other code is written for Docker's API and in Docker's terms, and
+ * consults a `Runtime` wherever another runtime behaves differently.
  */
 
 import type { RuntimeTerms } from '../api/problems/runtime-terms.ts';
@@ -47,15 +47,15 @@ export interface Runtime extends RuntimeTerms {
    * to connect again, whereas a connection would restart a Docker that the administrator has stopped.
    */
   readonly startsOnDemand: boolean;
-  /** The systemd unit that starts before its containers do. */
+  /** The runtime's systemd unit that starts at boot before any of its containers. */
   readonly bootUnit: `${string}.${'service' | 'socket'}`;
   /** The runtime's names for events, where they are not Docker's. */
   readonly eventNames: readonly string[];
-  /** Whether an event tells the removal of a network by a prune from a deliberate one. */
+  /** Whether the runtime's events distinguish a pruned network from one that was removed deliberately. */
   readonly announcesPrune: boolean;
   /** Whether an event tells of a container's stop signal. Otherwise the list of containers shows the state `stopping`. */
   readonly announcesStop: boolean;
-  /** A directory that changes with the runtime's networks; null if every change has an event. */
+  /** A directory whose contents change when the runtime's networks do; null if every such change has an event. */
   readonly networksDirectory: string | null;
   /** The name of the default network, which has no DNS server. */
   readonly defaultNetwork: string;

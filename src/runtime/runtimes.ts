@@ -33,7 +33,7 @@ export const DOCKER: Runtime = {
 
 export const DOCKER_SNAP: Runtime = { ...DOCKER, ...SNAP_TERMS, bootUnit: SNAP_UNIT };
 
-/** The runtime that a socket, a client or an engine's state belongs to. A source that names none is Docker's. */
+/** The runtime that a socket, a client or an engine's state belongs to. Docker if `source` names no runtime. */
 export function runtimeOf(
   source: { readonly runtime?: RuntimeName; readonly isSnap?: true } | null,
 ): Runtime {

@@ -16,7 +16,7 @@ import { type CniSettings, hasKeptFile, removeKeptFile, withdrawKeptFile } from 
 
 export const CNI_RECORD_FILE = 'cni.json';
 export const CNI_DROP_IN = '/etc/systemd/system/tsflannel.service.d/cni.conf';
-/** The paths that need no quoting in a unit or a shell. */
+/** Matches the absolute paths that need no quoting in a systemd unit or a shell. */
 export const PLAIN_PATH = /^(\/[\w.@+-]+)+$/;
 
 const RUNTIMES = ['nomad', 'kubelet', 'containerd', 'crio', 'k3s', 'k3s-agent', 'rke2-server', 'rke2-agent'];
@@ -68,7 +68,10 @@ export class AppliedCni {
     if (record !== null) await withdrawKeptFile(this.#root, this.settingsOf(record));
   }
 
-  /** Lets the service write this folder, or with null no folder. Resolves with true if the drop-in has changed. */
+  /**
+   * Writes the drop-in that lets the agent's service write to `directory`; null removes the drop-in. Resolves with true
+   * if the drop-in has changed.
+   */
   async setWritable(directory: string | null): Promise<boolean> {
     const head = this.#dropInHead;
     const found = await this.#readDropIn();
@@ -110,22 +113,25 @@ ReadWritePaths=-${directory}
   }
 
   /**
-   * Rewrites an outdated drop-in: that of 0.7.0 ordered only Nomad. The order matters only at boot, so systemd needs no
-   * reload.
+   * Rewrites an outdated drop-in, such as that of 0.7.0, which starts the agent before Nomad but not before the other
+   * runtimes. The start order matters only at boot, so systemd needs no reload.
    */
   async #renewDropIn({ directory }: CniRecord): Promise<void> {
     if (!(await this.#readDropIn()).startsWith(this.#dropInHead)) return;
-    // A full disk must not hold up the configuration, and the next start tries again.
+    // Ignore errors: a full disk must not hold up the CNI configuration, and the next start tries again.
     await this.setWritable(directory).catch(() => undefined);
   }
 
-  /** Saves in the record the plugins that other programs have chained, to restore them if the file is deleted. */
+  /**
+   * Copies into the record the plugins that other programs have chained in the CNI configuration file, so that they can
+   * be restored if that file is deleted.
+   */
   async #saveNetwork(record: CniRecord): Promise<CniRecord> {
     const file = readCniFile(this.#root, this.settingsOf(record).path);
     const network = record.network ?? file.network;
     if (network === null) return record;
     const current = { ...record, network: withChainedPlugins(network, file) };
-    // A full disk must not hold up the configuration, and the next call tries again.
+    // Ignore errors: a full disk must not hold up the CNI configuration, and the next call tries again.
     await this.record.update(current).catch(() => undefined);
     return current;
   }

@@ -1,6 +1,6 @@
 /**
- * The configuration that puts the pods of a CNI runtime into this host's subnet, and what it takes from an existing
- * configuration. By default it needs only the standard plugins `bridge`, `host-local` and `portmap`. Pure.
+ * Builds the configuration that puts the pods of a CNI runtime into this host's subnet, and parses existing
+ * configurations. By default it needs only the standard plugins `bridge`, `host-local` and `portmap`. Pure.
  */
 import { type Cidr, cidrBase, cidrCovers, parseCidr } from '../../lib/net/cidr.ts';
 import { ipAdd } from '../../lib/net/ip.ts';
@@ -26,7 +26,10 @@ export const CNI_BYTES_MAX: number = 64 << 10;
 /** The CNI version of the file: the newest that the plugins of Ubuntu 22.04 know. Current plugins still accept it. */
 const CNI_VERSION = '0.4.0';
 const PLUGINS_MAX = 32;
-/** The options that tie `portmap` to a firewall backend. With one of them, it would start no pod on another backend. */
+/**
+ * The options that tie `portmap` to a firewall backend. If one is set, forcing another backend would keep pods from
+ * starting.
+ */
 const BACKEND_OPTIONS = ['backend', 'conditionsV4', 'conditionsV6', 'externalSetMarkChain'];
 
 const networkName = text(/^[A-Za-z0-9][\w.-]{0,254}$/);

@@ -1,6 +1,6 @@
 /**
- * Finds the CNI network that this host's pods already use. Under another name, `host-local` would start afresh, and give new
- * pods the addresses of running pods. Pure.
+ * Finds the CNI network that this host's pods already use. Under another network name, the `host-local` IPAM plugin
+ * would start afresh, and give new pods the addresses of running pods. Pure.
  */
 import { type Cidr, cidrCovers, cidrsOverlap } from '../../lib/net/cidr.ts';
 import { type CniLease, type CniNetwork, defaultNetwork, subnetsOfCni } from './config.ts';

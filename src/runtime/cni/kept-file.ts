@@ -36,8 +36,8 @@ export interface CniSettings {
 const NO_LEASE: CniLease = { subnets: [], mtu: 0, ipMasq: false };
 
 /**
- * Writes the agent's CNI configuration, and resolves with false if the file was up to date. Another installer's formatting is no
- * reason to write, or the two would rewrite the file in turns.
+ * Writes the agent's CNI configuration, and resolves with false if the file was up to date. Differences in formatting
+ * are ignored, or the agent and another installer would keep rewriting each other's file.
  */
 export async function writeKeptFile(
   root: string,
@@ -55,7 +55,7 @@ export async function writeKeptFile(
   return true;
 }
 
-/** Creates an empty file that the next boot removes, and resolves with its path. */
+/** Creates the readiness file, an empty file that the next boot removes, and resolves with its path. */
 export async function markNetworkReady(root: string, settings: CniSettings): Promise<string> {
   const path = readyFile(root, settings);
   if (!existsSync(path)) await writeFileAtomic(path, '', { mode: 0o644, parentMode: 0o755 });

@@ -48,8 +48,8 @@ export function outdatedProblems({ path, network }: CniFile, lease: CniLease): r
 }
 
 /**
- * How a configuration differs from the lease, as clauses for users. A part of the subnet, a smaller MTU and a second
- * masquerade are not listed: they do no harm, and may be intended.
+ * How a configuration differs from the lease, as clauses for users. Using only part of the subnet, a smaller MTU, and
+ * masquerading in addition to the agent are not listed: they do no harm, and may be intended.
  */
 function faultsOf(network: CniNetwork, { subnets, mtu, ipMasq }: CniLease): readonly string[] {
   const { options } = network;

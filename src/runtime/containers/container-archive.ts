@@ -4,11 +4,14 @@ import type { EngineClient } from '../engine/engine-client.ts';
 const BLOCK_BYTES = 512;
 const TAR_SIZE = { start: 124, end: 136 };
 const TAR_TYPE_AT = 156;
-/** The type of an entry with further attributes for the next one. */
+/** The tar type flag of a pax extended header, which holds attributes of the next entry. */
 const EXTENDED = 'x';
 const REGULAR = '0';
 
-/** The content of a file in a container; null if it is no regular file. Throws EngineError, also beyond `bytesMax`. */
+/**
+ * The content of a file in a container; null if it is not a regular file. Throws EngineError, including when the
+ * download exceeds `bytesMax`.
+ */
 export async function readArchivedFile(
   client: Pick<EngineClient, 'download'>,
   file: { readonly container: string; readonly path: string },

@@ -55,7 +55,7 @@ export class ContainerInspector {
     this.#keepsLabels = value;
   }
 
-  /** Has the next round inspect a container again. */
+  /** Discards a container's result, so that the next round inspects it again. */
   forget(id: string): void {
     this.#inspections.delete(id);
     const request = this.#requests.get(id);
@@ -67,8 +67,8 @@ export class ContainerInspector {
   }
 
   /**
-   * Runs one round of inspections. Returns the results by container id, without those that are late. Throws EngineError
-   * if the engine has ended.
+   * Runs one round of inspections. Returns the results by container id, without those that are late. Throws
+   * EngineError if the container runtime is not running.
    */
   async inspect(containers: readonly ListedContainer[]): Promise<ReadonlyMap<string, InspectionResult>> {
     const byId = new Map(containers.map((each) => [each.id, each]));
@@ -91,7 +91,7 @@ export class ContainerInspector {
     }
     this.#runningBefore = new Set(containers.filter((each) => !isStopped(each)).map(({ id }) => id));
 
-    // A late response of an earlier round may have come meanwhile.
+    // Check again, because a late response to an earlier round may have stored an outdated result meanwhile.
     this.#forgetChanged(byId);
     this.#noteDelays(containers);
     return this.#takeResults();

@@ -62,7 +62,7 @@ export function inspectedSummary(listed: ContainerSummary, value: unknown): Cont
   const state = section(new Fields(value), 'State');
   const status = lenient(state, 'Status', word);
   const hasEnded = status === 'exited' || status === 'restarting';
-  // A container that has never ended has the year 1.
+  // `FinishedAt` is in the year 1 for a container that has never exited.
   const endedMs = Date.parse(lenient(state, 'FinishedAt', word) ?? '');
   const startedMs = Date.parse(lenient(state, 'StartedAt', word) ?? '');
   const restarts = lenient(new Fields(value), 'RestartCount', integer(0));

@@ -1,7 +1,7 @@
 /**
- * Keeps the containers of one run of an engine up to date. A container is inspected again only when an event or the list
- * shows a change. The loss of an address takes effect with its event, because Docker may give it to another container before
- * the next read.
+ * Tracks the containers of a container runtime during one run of its daemon. A container is inspected again only when
+ * an event or the container list shows a change. An event that releases an address is applied at once, because Docker
+ * may give the address to another container before the next read.
  */
 import { constants } from 'node:os';
 import { isDeepStrictEqual } from 'node:util';
@@ -36,7 +36,7 @@ export class ContainerTracker {
   #isReadingChanges = false;
   #hasRead = false;
 
-  /** `onLateResponse` is called when an inspection returns that the last read did not wait for. */
+  /** `onLateResponse` is called when an inspection completes after the last read has stopped waiting for it. */
   constructor(client: EngineClient, onLateResponse: () => void = () => undefined) {
     this.#inspector = new ContainerInspector(client, onLateResponse);
   }
@@ -175,9 +175,9 @@ export class ContainerTracker {
 }
 
 /**
- * Sets `isStopping` by the signals that a container has received. A container is stopping from its stop signal until it
- * ends: no event tells the timeout of `docker stop -t`. Other signals, such as the SIGHUP that reloads nginx, do not
- * count.
+ * Sets `isStopping` from the signals that a container has received. A container counts as stopping from its stop signal
+ * until it exits, with no time limit, because no event reports the timeout of `docker stop -t`. Other signals, such as
+ * the SIGHUP that reloads nginx, do not count.
  */
 function withSignals(container: EngineContainer, signals: ReadonlySet<number> | undefined): EngineContainer {
   if (container.state === 'stopped') {

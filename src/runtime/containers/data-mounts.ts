@@ -41,7 +41,10 @@ const SYSTEM_PATHS: readonly RegExp[] = [
   /^\/etc\/(localtime|timezone|machine-id|ssl\/certs)$/,
   RUNTIME_SOCKET,
 ];
-/** Where images look for init scripts and drop-in files. Not every `.d` will do: OpenLDAP writes to slapd.d. */
+/**
+ * The paths where images look for init scripts and drop-in files. Not every `.d` directory qualifies: OpenLDAP writes
+ * data to slapd.d.
+ */
 const CONFIGURATION_TARGETS: readonly RegExp[] = [
   /^\/((docker|container)-entrypoint[\w-]*|docker-init|custom-cont-init)\.d(\/|$)/,
   /\/etc\/(.+[/.-])?(conf|config|cnf|cron|init|ready|users)\.d(\/|$)/,
@@ -80,7 +83,8 @@ function classifyPath({ source, target, projectDirectory, content }: MountFacts)
     return 'configuration';
   if (content === 'text-file' || content === 'special') return 'configuration';
   if (SOCKET_PATH.test(target) || SOCKET_PATH.test(`./${basename(source)}`)) return 'transient';
-  // Any other path may be on a file server. Services mount the project's directory itself for their code.
+  // Only a directory below the project's directory counts as data. A path outside it may be on a file server, and
+  // services mount the project's directory itself for their code.
   const isInProject = Boolean(projectDirectory) && source.startsWith(`${projectDirectory}/`);
   return isInProject && !isNamedLikeFile(source) && !isNamedLikeFile(target) ? 'data' : 'unknown';
 }

@@ -1,4 +1,7 @@
-/** Which network has a container's default route, and the containers for which it is the wrong one. Pure. */
+/**
+ * Finds the network that provides a container's default route, and the containers whose default route makes them
+ * unreachable from other hosts. Pure.
+ */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
@@ -44,8 +47,8 @@ export function defaultRouteNetwork(
 }
 
 /**
- * The order in which Docker tries a container's networks, for its default route and for names: the highest
- * gateway priority, then those that are not internal, then dual-stack ones, then by name.
+ * A container's endpoints in the order in which Docker tries them for the default route and for DNS lookups: by highest
+ * gateway priority, then non-internal networks first, then dual-stack networks first, then by network name.
  */
 export function orderedEndpoints(
   { endpoints }: ListedContainer,

@@ -43,7 +43,7 @@ export function suspectAttachments(
   return networks.flatMap(({ id, name, device }) => {
     const bridge = links.find((link) => link.name === device);
     const isBridgeDeleted = bridge === undefined;
-    // Without a loose veth, a missing bridge was not deleted, but is in another network namespace.
+    // Deleting a bridge leaves detached veths. If there are none, a missing bridge is in another network namespace.
     if (device === null || (isBridgeDeleted && !hasLooseVeth)) return [];
 
     const expected = byNetwork.get(id) ?? byNetwork.get(name) ?? [];

@@ -14,7 +14,10 @@ interface LeaseContainers {
   readonly count: number;
 }
 
-/** Counts the containers or pods on a bridge in the cluster's `networks`, even on an earlier lease; null if there are none. */
+/**
+ * Counts the containers or pods on the first non-empty bridge whose subnet lies within `networks`, even if that
+ * subnet is from an earlier lease. Null if there is no such bridge.
+ */
 export async function leaseContainers(
   system: BridgeReader,
   networks: readonly Cidr[],
@@ -31,7 +34,7 @@ export async function leaseContainers(
   return null;
 }
 
-/** Counts the containers on each bridge of a named network that has any. Its subnet is the network's whole range. */
+/** Counts the containers on each non-empty bridge of a named network. `subnet` is the network's whole range. */
 export async function namedNetworkContainers(system: BridgeReader): Promise<readonly LeaseContainers[]> {
   const found: LeaseContainers[] = [];
   for (const [bridge, addresses = []] of Object.entries(system.networkInterfaces())) {

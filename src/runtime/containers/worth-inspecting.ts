@@ -12,10 +12,11 @@ const START_FAILURE_CODES: readonly number[] = [126, 127, 128];
 /**
  * The ids of:
  * - all containers on named networks;
- * - the running containers on a network that may have this host's subnet, and all of their Compose projects;
+ * - the running containers on a network that may have this host's subnet;
+ * - all containers of a Compose project that has a container on such a network;
  * - the running neighbours of the cluster's containers on other networks, whose aliases decide what a name means;
- * - those that share the namespace of any of these;
- * - those whose start may have failed, because only their details have the error.
+ * - the containers that share the network namespace of any of these;
+ * - the containers whose start may have failed, because only their details have the error.
  */
 export function worthInspecting(
   containers: readonly ListedContainer[],

@@ -16,10 +16,13 @@ export interface Calls {
 
 /** How long one request may hold up the next. */
 export const PATIENCE_MS = 500;
-/** The most requests that wait on connections of their own. Beyond that, a late request holds up the others. */
+/** How many slow requests may keep a connection of their own. Beyond that, a slow request blocks the queue. */
 const LATE_CALLS_MAX = 1_024;
 
-/** Sends requests in turn over one connection. A late request keeps that connection, and later requests get a new one. */
+/**
+ * Sends requests in turn over one connection. A request that takes longer than `PATIENCE_MS` keeps that connection,
+ * and the following requests get a new one.
+ */
 export class SharedConnection implements Calls {
   /** Resolves when the connection for the next request has closed. */
   readonly ended: Promise<void>;

@@ -22,7 +22,9 @@ export class EngineError extends Error {
   }
 }
 
-/** Whether no engine runs: nobody listened, or the one that did has ended. */
+/**
+ * Whether the error means that the runtime is not running: nothing listens on the socket, or the connection broke.
+ */
 export function isAbsent({ cause }: EngineError): boolean {
   const code = cause instanceof Error && 'code' in cause ? cause.code : undefined;
   return code === 'ENOENT' || code === 'ECONNREFUSED' || code === 'ECONNRESET' || code === 'EPIPE';
@@ -36,7 +38,10 @@ export const COMMAND_TIMEOUT_MS = 30_000;
 const CHANGE_TIMEOUT_MS = 30_000;
 /** The size limit of one object, such as a container with its labels. A typical container takes 2 kB. */
 export const OBJECT_BYTES_MAX: number = 16 << 20;
-/** The size limit of a response. Up to it, an oversized object is skipped and the connection stays usable. */
+/**
+ * The size limit of a whole response. Within it, an object larger than OBJECT_BYTES_MAX is skipped and the
+ * connection stays usable.
+ */
 const RESPONSE_BYTES_MAX: number = 1 << 30;
 /** The size limit of an event, which repeats all labels of its container. */
 const EVENT_CHARACTERS_MAX: number = 1 << 20;
@@ -44,8 +49,8 @@ const VERSION: RegExp = /^[\x21-\x7e]{1,64}$/;
 
 export class EngineClient implements Disposable {
   /**
-   * Resolves when Docker has closed either of the two connections, and takes no more requests. With Podman
-   * only the connection for events counts.
+   * Resolves when Docker has closed the connection for requests or the one for events. The client then takes no
+   * more requests. With Podman only the connection for events counts.
    */
   readonly ended: Promise<void>;
   /**
@@ -209,7 +214,7 @@ export class EngineClient implements Disposable {
       if (components.includes('Podman Engine')) this.#runtime = 'Podman';
     });
     if (this.#runtime === 'Docker') return;
-    // Podman closes a connection after ten idle seconds.
+    // Open a new connection for each request, because Podman closes a connection after ten idle seconds.
     const first = this.#calls;
     this.#calls = new ConnectionPerCall(this.socketPath);
     first.destroy();

@@ -17,7 +17,8 @@ export const ID: Parser<string> = text(/^[\x21-\x7e]{1,64}$/);
 export function word(value: unknown): string {
   const shown = printable(string(value).slice(0, NAME_LENGTH_MAX + 1));
   const cut = shown.length > NAME_LENGTH_MAX ? `${shown.slice(0, NAME_LENGTH_MAX - 3)}...` : shown;
-  // The copy keeps a slice from holding on to a long original, and replaces half a surrogate pair.
+  // Copy the string, because a slice would keep a long original in memory. The copy also replaces a surrogate that the
+  // cut has left unpaired.
   return Buffer.from(cut).toString();
 }
 

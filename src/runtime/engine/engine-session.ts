@@ -1,4 +1,4 @@
-/** Follows one run of an engine over one client: reads its state after events, until it has stopped. */
+/** Follows a container runtime over one client until the runtime stops, and reads its state again after events. */
 import { stat } from 'node:fs/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { SERVICE_LABEL } from '../../config/domain.ts';
@@ -98,7 +98,7 @@ export class EngineSession implements AsyncDisposable {
     this.#reader = repeat(READ_ANYWAY_MS, (signal) => this.#readWhenDue(signal));
   }
 
-  /** The client for requests; null unless the engine takes them. */
+  /** The API client; null unless the session is in the phase `running`. */
   get client(): EngineClient | null {
     return this.#phase === 'running' ? this.#options.client : null;
   }
@@ -175,7 +175,7 @@ export class EngineSession implements AsyncDisposable {
     if (this.#phase === 'closed') return;
     const { client, onUpdate } = this.#options;
     if (this.#state !== null) onUpdate(this.#state, this.#tracker.containers, this.isCurrent);
-    // An open event stream would delay Docker's exit by five seconds.
+    // Disconnect once no container is left to stop: an open event stream would delay Docker's exit by five seconds.
     if (this.#phase === 'stopping' && !this.#hasContainersToStop()) client[Symbol.dispose]();
   }
 

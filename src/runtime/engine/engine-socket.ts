@@ -19,7 +19,7 @@ import { DOCKERD_PROGRAMS, SNAP_PID_FILE, usesSnap } from '../startup/snap.ts';
 
 export interface EngineSocket {
   readonly path: string;
-  /** Set for the socket of podman.socket. Only a connection tells the runtime of other sockets. */
+  /** Set for the socket of podman.socket. The runtime behind any other socket is known only after connecting. */
   readonly runtime?: RuntimeName;
   /** Set if Ubuntu's Docker snap serves the default socket. */
   readonly isSnap?: true;
@@ -39,7 +39,7 @@ const PODMAN_SOCKET = '/run/podman/podman.sock';
 /** The programs that show that a runtime is installed, even while it has no socket. */
 const DOCKER_PROGRAMS = [...DOCKERD_PROGRAMS, '/snap/bin/docker'];
 const PODMAN_PROGRAM = '/usr/bin/podman';
-/** The link from which systemd points to the id of docker.service's current run, from its start until it has stopped. */
+/** systemd's symlink to the id of docker.service's current run. It exists from the start until the unit has stopped. */
 const INVOCATION_LINK = '/run/systemd/units/invocation:docker.service';
 const PID_BYTES_MAX = 16;
 const SYSTEMCTL_TIMEOUT_MS = 5_000;
@@ -109,7 +109,10 @@ export function isAnotherStart(found: EngineStart, known: EngineStart | null): b
   return found.socket !== known?.socket || (found.process !== null && found.process !== known.process);
 }
 
-/** Whether a connection is harmless and may reach an engine. The socket file of a killed engine refuses it. */
+/**
+ * Whether the runtime seems to run, so that connecting cannot start it. A connection may still be refused, because
+ * a killed runtime leaves its socket file behind.
+ */
 export async function isEngineRunning(socket: EngineSocket): Promise<boolean> {
   const start = await lastStart(socket);
   return start !== null && (await accepts(start)) === 'yes';
@@ -153,7 +156,7 @@ export function installedRuntime(environment: Readonly<Record<string, string | u
 export async function accepts({ socket, process }: EngineStart): Promise<'yes' | 'not yet' | 'no'> {
   const question = ['show', '--property=Listen,ActiveState', 'docker.socket', 'docker.service'];
   const answer = await runTool('systemctl', question, { timeoutMs: SYSTEMCTL_TIMEOUT_MS }).catch(
-    // Without systemd, Docker listens on its socket itself.
+    // A timeout gives null. Any other failure is taken to mean no systemd, so Docker listens on its socket itself.
     (error: ExecFileException) => (error.killed === true ? null : ''),
   );
   if (answer === null) return process === null ? 'not yet' : 'yes';
@@ -167,8 +170,8 @@ export async function accepts({ socket, process }: EngineStart): Promise<'yes' |
 }
 
 /**
- * Whether a socket accepts a connection, which may start a service. The file of a stopped socket unit stays, so it
- * proves nothing.
+ * Whether a socket accepts a connection. Connecting may start a service, but checking for the file is not enough,
+ * because a stopped socket unit leaves it behind.
  */
 function isListening(path: string): Promise<boolean> {
   const socket = connect({ path });

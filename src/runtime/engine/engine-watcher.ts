@@ -1,8 +1,8 @@
 /**
- * Tracks this host's Docker engine and its containers: follows its events, and notices when it stops and starts. Connects
- * once for each start of Docker, and not again after Docker closes a connection, because it is stopping then. An API that
- * starts on demand is connected to again.
- * An engine that is absent, hangs or answers nonsense blocks nothing; it only shows in `state` and `failure`.
+ * Tracks this host's Docker engine and its containers: follows its events, and notices when it stops and starts. It
+ * connects once for each start of Docker, and does not reconnect when Docker closes the connection, which means that
+ * Docker is stopping. It does reconnect to an API that starts on demand. An engine that is absent, hangs or sends
+ * invalid responses blocks nothing; it only shows in `state` and `failure`.
  */
 
 import type { Worker } from '../../lib/async/worker.ts';
@@ -32,7 +32,7 @@ interface EngineWatcherOptions {
   readonly onEvent?: (event: EngineEvent) => void;
   /** Whether the next read should keep all labels of the inspected containers. */
   readonly keepsLabels?: () => boolean;
-  /** Whether the health and stop signal of every container with a published port matter. */
+  /** Whether to inspect every container with a published port, for its health and stop signal. */
   readonly inspectsPublishers?: () => boolean;
   /** Replaces the query to systemd in tests. */
   readonly isRunning?: typeof isEngineRunning;
@@ -90,7 +90,10 @@ export class EngineWatcher implements AsyncDisposable {
     return this.#connectedRuntime ?? runtimeOf(this.#options.socket());
   }
 
-  /** The engine's version and networks; null while no engine runs. It remains while one stops its containers. */
+  /**
+   * The engine's version and networks; null while no engine runs. Still set while a stopping engine stops its
+   * containers.
+   */
   get state(): EngineState | null {
     return this.#state;
   }
@@ -101,8 +104,8 @@ export class EngineWatcher implements AsyncDisposable {
   }
 
   /**
-   * Whether `containers` has every running container. False while an engine starts, or an event has not been followed by a read yet. Stuck
-   * containers do not count.
+   * Whether `containers` has every running container. False while an engine starts, and between an event and the next
+   * read. Containers whose inspection hangs are ignored.
    */
   get isCurrent(): boolean {
     return this.#isCurrent;
@@ -125,7 +128,7 @@ export class EngineWatcher implements AsyncDisposable {
     this.#refreshes -= 1;
   }
 
-  /** Resolves when `containers` reflects every event so far. Waits for no engine that is known to hang. */
+  /** Resolves when `containers` reflects every event so far, or at once if the engine is known to hang. */
   async catchUp(): Promise<void> {
     const isBehind = !this.#isCurrent || this.#refreshes > 0;
     if (isBehind && this.#failure === null) await this.refresh();

@@ -115,7 +115,8 @@ export async function readNetworksAndContainers(
       .map(runtimeOf(client).describeNetwork)
       .map(({ isLocal, ...network }) => ({
         ...network,
-        // Podman creates a bridge for its first container, and so does Docker for the networks of a swarm.
+        // Only Docker's local networks must have a bridge. Podman creates one only when a network gets its first
+        // container, and so does Docker for swarm networks.
         ...(isLocal &&
           client.runtime === 'Docker' &&
           isMissing(network.device) && { isDeviceMissing: true as const }),
@@ -132,7 +133,7 @@ export async function readStranded(
   client: EngineClient,
   { networks, unreadable }: Pick<EngineState, 'networks' | 'unreadable'>,
 ): Promise<readonly string[]> {
-  // A network that could not be read would count as removed.
+  // Report none if a network is unreadable, because that network would be mistaken for a removed one.
   if (unreadable.some(({ kind }) => kind === 'network')) return [];
   const filters = JSON.stringify({ network: [NETWORK_NAME], status: ['created', 'exited'] });
   const { objects: stopped } = await readContainers(client, `?all=1&filters=${encodeURIComponent(filters)}`);
@@ -191,8 +192,8 @@ function nameIn({ text }: JsonItem): string {
 }
 
 /**
- * Whether a device is missing here. Unlike /sys/class/net, this directory always shows the reading process's network
- * namespace.
+ * Whether a device is missing from this process's network namespace. Looks in /proc/sys/net, which always shows the
+ * reader's namespace, unlike /sys/class/net.
  */
 function isMissing(device: string | null): boolean {
   return device !== null && !existsSync(`/proc/sys/net/ipv4/conf/${device}`);

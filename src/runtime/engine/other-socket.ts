@@ -15,9 +15,9 @@ const HOSTS_MAX = 16;
 const SYSTEMCTL_TIMEOUT_MS = 5_000;
 
 /**
- * Reports a dockerd that listens elsewhere, for a host on which none responds at `expected`. Finds nothing if no
- * dockerd runs in this network namespace, or if it is set to that socket, as while it starts. Reads the name of every
- * process.
+ * Reports a dockerd that listens on another socket. Call it when nothing responds at `expected`. Finds nothing if no
+ * dockerd runs in this network namespace, or if dockerd is configured for `expected` and may still be starting. Reads
+ * the name of every process.
  */
 export async function otherSocketProblems(expected: EngineSocket, root = '/'): Promise<readonly Problem[]> {
   if (expected.runtime === 'Podman') return [];

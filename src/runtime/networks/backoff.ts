@@ -9,7 +9,7 @@ import { backoffMs } from '../../lib/async/backoff.ts';
 export const PAUSE_MS_MIN = 5_000;
 const PAUSE_MS_MAX = 60_000;
 const IMMEDIATE_REPAIRS = 5;
-/** How long no repair must be needed, after the last pause, for earlier repairs to be forgotten. */
+/** Earlier repairs are forgotten if no new one is needed for this long after the last pause. */
 const CALM_MS = 30_000;
 
 export class Backoff {

@@ -1,7 +1,7 @@
 /**
- * The options of tsflannel's bridge networks. Docker adds the "default-network-opts" of daemon.json to every option that a
- * request leaves out, so each one that can cut containers off is given. The others, such as the address to which ports
- * are published, are left to the administrator. Pure.
+ * The options of tsflannel's bridge networks. Docker takes any option that a request omits from
+ * "default-network-opts" in daemon.json, so every option that can cut containers off is set explicitly. The others,
+ * such as the address to which ports are published, are left to the administrator. Pure.
  */
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import type { EngineNetwork } from '../engine/engine.ts';
@@ -35,7 +35,10 @@ export function bridgeOptions(settings: BridgeSettings): Readonly<Record<string,
   return { ...Object.fromEntries(DEFAULTS.map(([key, value]) => [key, value])), ...ownOptions(settings) };
 }
 
-/** Whether a network works with these settings. One of an earlier release may omit options that restate a default. */
+/**
+ * Whether a network works with these settings. A network created by an earlier release may omit the options that only
+ * restate Docker's defaults.
+ */
 export function hasSettings(network: Pick<EngineNetwork, 'options'>, settings: BridgeSettings): boolean {
   const isSet = ([key, value]: [string, string]): boolean => network.options[key] === value;
   return Object.entries(ownOptions(settings)).every(isSet) && harmfulOptions(network).length === 0;

@@ -31,7 +31,7 @@ export function bridgeProblems(
   return [...sharedSubnet(host, network.leases), ...formerSubnets(host, network, cni)];
 }
 
-/** Whether another runtime than Docker or Podman has this host's subnet. */
+/** Whether a bridge of a runtime other than Docker or Podman uses this host's subnet. */
 export function isHeldByOtherRuntime(host: HostBridges, leases: readonly Cidr[]): boolean {
   return activeRanges(host.interfaces, leases).some(({ bridge }) => isCniBridge(bridge, host.engineNetworks));
 }
@@ -68,7 +68,8 @@ function formerSubnets(
     if (isDown(host.interfaces, bridge) && !RUNTIME_BRIDGES.includes(bridge)) return false;
     return isIn(draining, range) || (bridge === CNI_BRIDGE && (cni !== 'none' || isIn(networks, range)));
   };
-  // The plugin adds a second IPv6 prefix to a bridge, but no second IPv4 address.
+  // Only a former IPv4 range can block pods: the CNI plugin adds a second IPv6 prefix to a bridge, but no second IPv4
+  // address.
   const ipv4Leases = leases.filter((lease) => cidrFamily(lease) === 4);
   const lacksGateway = ipv4Leases.length > 0 && activeRanges(host.interfaces, ipv4Leases).length === 0;
   const blocksPods = ({ bridge, range }: BridgeRange): boolean =>

@@ -1,6 +1,6 @@
 /**
- * Chooses an address for a docker0 that releases the host's subnet. Its former 172.17.0.0/16 is no safe choice: Docker has
- * given that range to the next network, and does not start with two networks that overlap. Pure.
+ * Chooses a new address (`bip`) for docker0 when it moves out of the host's subnet. docker0's former 172.17.0.0/16 is
+ * not safe: Docker has given that range to the next network created, and does not start if two networks overlap. Pure.
  */
 import type { RuntimeTerms } from '../../api/problems/runtime-terms.ts';
 import { type Cidr, cidrBase, cidrOf, cidrsOverlap, toCidr } from '../../lib/net/cidr.ts';

@@ -51,7 +51,7 @@ async function readRecordedSubnets(dataDir: string): Promise<readonly Cidr[]> {
   ];
 }
 
-/** The bridge ranges whose first address is still on an interface where an agent has put it. */
+/** The subnets of bridges whose base address is still on a device that tsflannel created, or on `lo` with its mark. */
 function subnetsWithBaseAddress(interfaces: Interfaces): readonly Cidr[] {
   const devices = interfaces.links.filter(wasMadeByUs).map(({ name }) => name);
   const bases = interfaces.addresses

@@ -1,7 +1,7 @@
 /**
- * Plans the Docker network `tsflannel`: a bridge network on the lease, for docker compose and for engines that must not be
- * restarted. Docker refuses networks that overlap, so either docker0 or this network has the lease. A network is removed
- * only if it has our label and no containers. Pure.
+ * Plans the Docker network `tsflannel`: a bridge network in the host's subnet, for docker compose and for Docker
+ * daemons that must not be restarted. Docker refuses networks that overlap, so either docker0 or this network has the
+ * subnet. A network is removed only if it has tsflannel's label and no containers. Pure.
  */
 
 import { commandWord } from '../../api/problems/definition.ts';
@@ -33,7 +33,7 @@ export type NetworkPlan =
     }
   /** The network is as wanted. */
   | { readonly kind: 'keep'; readonly isOpen: boolean }
-  /** docker0 has the lease, so the network is not needed and cannot be made. */
+  /** docker0 has the host's subnet, so the network is not needed and cannot be created. */
   | { readonly kind: 'docker0' }
   | { readonly kind: 'refuse'; readonly refusal: UserError };
 
@@ -71,7 +71,7 @@ export function planNetwork(
   return { kind: 'create', remove: existing.id, ...creation };
 }
 
-/** The body of the call by which Docker makes the network. */
+/** The body of the Docker API request that creates the network. */
 function requestFor(spec: NetworkSpec, apiMinor: number): NetworkRequest {
   const families = spec.subnets.map(cidrFamily);
   return {

@@ -45,8 +45,8 @@ export function labelsOf({
 }
 
 /**
- * Whether Docker must accept any sender into a network. With its nftables backend, no rule of another table can
- * override its drop of packets from other hosts.
+ * Whether a network needs the gateway mode `nat-unprotected`, in which Docker accepts any sender. Docker's nftables
+ * backend otherwise drops packets from other hosts, and no rule in another table can override that drop.
  */
 export function mustBeOpen({ internal }: NamedNetwork, backend: EngineInfo['firewallBackend']): boolean {
   return backend === 'nftables' && !internal;
@@ -61,8 +61,9 @@ export function networkDriver(client: EngineClient, engine: EngineInfo): Network
 }
 
 /**
- * Docker's request to create a named network. The subnet is the whole range, so that a container on several networks
- * replies to other hosts through the right one. Docker assigns addresses from this host's slice only.
+ * The Docker API request that creates a named network. The subnet is the network's whole range, so that a container on
+ * several networks replies to other hosts through the right network. Docker assigns addresses from this host's slice
+ * only.
  */
 function dockerRequest(spec: BridgeNetwork, { firewallBackend }: EngineInfo): NetworkRequest {
   const { network, slice, mtu } = spec;
@@ -81,7 +82,7 @@ function dockerRequest(spec: BridgeNetwork, { firewallBackend }: EngineInfo): Ne
           Subnet: network.range,
           IPRange: slice,
           Gateway: gatewayOf(slice),
-          // Docker would assign the slice's first address to a container.
+          // Reserve the slice's first address, which Docker would otherwise assign to a container.
           AuxiliaryAddresses: { reserved: cidrBase(slice) },
         },
       ],

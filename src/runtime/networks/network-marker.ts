@@ -1,4 +1,4 @@
-/** The files in the data directory by which the agent remembers that Docker has had its networks. */
+/** Marker files in the data directory, by which the agent remembers that tsflannel has created networks in Docker. */
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { writeFileAtomic } from '../../lib/files/atomic-file.ts';

@@ -56,8 +56,8 @@ export function planNetworks(
   const known = new Set(wanted.map(({ network }) => network.id));
   const orphans = managedNetworks(clusterId, docker.networks).filter((one) => !known.has(namedIdOf(one)));
   return [
-    // Stopped containers block this removal too, because the user has not asked for it: an older snapshot may have been
-    // restored.
+    // Even stopped containers block an orphan's removal, because the user has not asked for it: the cluster may have
+    // lost the network when an older snapshot was restored.
     ...orphans.map((one) => ({
       id: namedIdOf(one),
       name: one.name,

@@ -18,11 +18,11 @@ import { harmfulOptions, isOpen, isolatesContainers } from './bridge-options.ts'
 import { isManagedNetwork } from './managed-network.ts';
 import { LABELS } from './network-driver.ts';
 
-/** What an agent knows of a local container from the containers of all hosts. */
+/** Advice on a local container, derived from the container lists of all hosts. */
 export interface ProjectAdvice {
   /** Set if the container's Compose project also runs on another host, which cannot reach the project's containers here. */
   splitOf(container: string): SplitProject | null;
-  /** The steps that put the container on a network of the cluster; null if it is not listed yet. */
+  /** The steps that put the container on a network of the cluster; null if it is not in the container lists yet. */
   stepsFor(container: string): string | null;
 }
 
@@ -82,9 +82,10 @@ export function engineProblems(
 }
 
 /**
- * Reports an engine whose bridges are in another network namespace, so that its containers are unreachable; null
- * otherwise. Either all bridges must be missing here, or one of tsflannel's: a device that is present may be another
- * engine's of the same name. With `name`, only that network counts as tsflannel's.
+ * Reports a runtime whose bridges are in another network namespace, so that its containers are unreachable; null
+ * otherwise. That is assumed if it is rootless, or if this namespace lacks all of its bridges or one of
+ * tsflannel's. One bridge that is present proves nothing, because another runtime may have a device of the same
+ * name. With `name`, only that network counts as tsflannel's.
  */
 export function placementProblem(
   { isRootless, networks }: Pick<EngineState, 'isRootless' | 'networks'>,

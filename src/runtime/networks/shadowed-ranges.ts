@@ -1,6 +1,7 @@
 /**
- * Finds the addresses of other hosts that lead to a bridge of this host. That happens when a host returns after its subnet
- * or its slices were given to another, because containers keep their addresses. Pure.
+ * Finds the address ranges that belong to other hosts but are routed to a bridge of this host. That happens when
+ * this host returns after its subnet or slices were given to another host, because its containers keep their
+ * addresses. Pure.
  */
 import { type LeaseSnapshot, ownSubnets, subnetsOf } from '../../cluster/state/leases/lease.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';

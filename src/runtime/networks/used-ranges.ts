@@ -7,7 +7,10 @@ import { EngineClient } from '../engine/engine-client.ts';
 import { type EngineSocket, isEngineRunning } from '../engine/engine-socket.ts';
 import { BIP_RANGES } from './free-bip.ts';
 
-/** The shortest prefix of a route that counts. Wider routes are default routes, or a VPN's halves of one. */
+/**
+ * The shortest prefix of a route that counts as a used range. Wider routes are default routes, or the two /1 routes
+ * with which a VPN overrides the default route.
+ */
 const ROUTE_LENGTH_MIN = 8;
 
 export async function readUsedRanges(
@@ -22,7 +25,7 @@ async function rangesOfKernel(system: Pick<System, 'openKernel'>): Promise<reado
   await using kernel = system.openKernel();
   const { addresses, routes } = await kernel.read();
   const foreign = await Promise.all(BIP_RANGES.map((range) => kernel.foreignRoutes(range)));
-  // A lookup also sees the routing table of a VPN.
+  // Also look up an address of each range, because a route lookup finds routes in a VPN's own routing table too.
   const matched = await kernel.match(BIP_RANGES.map((range) => ipAdd(cidrBase(range), 1)));
   const destinations = [...routes, ...foreign.flat(), ...matched].flatMap((route) => route?.dst ?? []);
   return [

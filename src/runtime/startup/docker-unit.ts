@@ -29,7 +29,7 @@ const ASSIGNMENT = /(["'])(\w+)=(.*?)\1|(\w+)=(?:(["'])(.*?)\5|(\S*))/g;
 
 export interface Variable {
   readonly value: string;
-  /** The file that sets it. */
+  /** The file that sets the variable. */
   readonly file: string;
 }
 
@@ -95,7 +95,7 @@ export class DockerUnit {
     return (await this.files()).filter(({ text }) => readsFile(text, subnetFile)).map(({ path }) => path);
   }
 
-  /** The environment of the unit. As in systemd, files override `Environment=` lines. */
+  /** The environment of the unit. As in systemd, `EnvironmentFile=` overrides `Environment=`. */
   async variables(): Promise<ReadonlyMap<string, Variable>> {
     const files = await this.files();
     const variables = new Map<string, Variable>();

@@ -27,7 +27,7 @@ export interface LeasePlaces {
   readonly commandDir?: string | undefined;
 }
 
-/** The file that each start of Docker writes the lease's options to, and their variable. */
+/** The environment file to which each start of Docker writes the lease's options, as `OPTIONS_VARIABLE`. */
 export const OPTIONS_FILE = '/run/tsflannel-docker.env';
 const OPTIONS_VARIABLE = 'FLANNEL_DOCKER_OPTS';
 export const OPTIONS_WORD: string = `$${OPTIONS_VARIABLE}`;
@@ -37,7 +37,7 @@ export function execStart(texts: UnitTexts): string | undefined {
   return serviceSetting(texts, 'ExecStart').at(-1);
 }
 
-/** The values of a setting of the section [Service] that may be repeated. An empty value discards those before it. */
+/** The values of a repeatable setting in [Service]. An empty value discards those before it. */
 export function serviceSetting(texts: UnitTexts, name: string): readonly string[] {
   const values = texts.flatMap(serviceLines).flatMap((line) => {
     const [, key, value = ''] = /^(\w+)\s*=\s*(.*)$/.exec(line) ?? [];
@@ -148,18 +148,19 @@ const HEAD = `# Starts Docker with docker0 on the subnet of this host (docs/guid
 const CHECKSUM = /^# ([0-9a-f]{64})\n([\s\S]*)$/m;
 
 /**
- * The line that refreshes the drop-in while Docker starts. It must be the same before and after a refresh: systemd finds
- * its place in the start by the running command. The "+" lifts any sandbox of Docker's unit, and that unit may have a
- * PATH of its own.
+ * The ExecStartPre line that refreshes the drop-in while Docker starts. A refresh must not change this line,
+ * because after a reload systemd looks up the running command to find the next step. The "+" lifts any sandbox of
+ * Docker's unit. PATH is extended because that unit may set its own.
  */
 function refreshStep(commandDir: string | undefined): string {
   return `ExecStartPre=-+/bin/sh -c '${pathSetting(commandDir)} exec timeout -k 5 20 tsflannel docker-opts --refresh'`;
 }
 
 /**
- * The step that logs a timeout of the refresh. It is separate, because the refreshing step cannot change, and a program that
- * hangs cannot report that. `timeout` exits with 124, or dies of its own SIGKILL. "<4>" makes the line a warning. The text
- * is in a variable, because "systemctl status" shows the command of each step, also on a healthy host.
+ * The step that logs a timeout of the refresh. It is a separate step, because the line of `refreshStep` must not
+ * change, and a hung program cannot report its own timeout. `timeout` exits with 124, or dies of its own SIGKILL.
+ * "<4>" makes the line a warning. The text is in a variable, because "systemctl status" shows the command of each
+ * step, even on a healthy host.
  */
 const TIMEOUT_STEP = `Environment="FLANNEL_REFRESH_NOTE=<4>tsflannel: The refresh of the drop-in timed out, so Docker may start with an outdated command. Run tsflannel docker-opts --refresh, and if that updates the drop-in, restart Docker."
 ExecStartPre=-+/bin/sh -c '${pathSetting(undefined)} systemctl show --property=ExecStartPre %n | grep -Eq "refresh .* status=(124|137|9)[ /]" || exit 0; \\

@@ -22,7 +22,10 @@ export function isOfFirstRelease(found: string, command: string): boolean {
   return DIGESTS.has(createHash('sha256').update(common).digest('hex'));
 }
 
-/** Docker's own command in the ExecStart of a first-release drop-in. Only the shipped file has a shell around it. */
+/**
+ * Docker's own command in the ExecStart of a first-release drop-in, without tsflannel's options. Only the drop-in
+ * shipped with that release wraps the command in a shell.
+ */
 export function commandOfFirstRelease(line: string): string {
   const [, inShell] = /^\/bin\/sh -c 'exec (.*)'$/.exec(line) ?? [];
   return withoutAdded(inShell?.replaceAll('$$', '$') ?? line);

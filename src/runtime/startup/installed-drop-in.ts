@@ -68,13 +68,14 @@ function optionsFileOverride(later: readonly UnitFile[]): Override | null {
 }
 
 /**
- * Whether the drop-in's copy of Docker's command has the same effect as the original. The file for configuration
- * management fits several distributions: it has no path for dockerd, and always has Debian's `$DOCKER_OPTS`. If that
- * counted as a change, tsflannel and the management tool would replace the file in turns.
+ * Whether the drop-in's copy of Docker's command has the same effect as the original. The drop-in that is meant for
+ * configuration management tools fits several distributions: it has no path for dockerd, and always has Debian's
+ * `$DOCKER_OPTS`. If these differences counted as a change, tsflannel and the tool would keep overwriting each
+ * other's file.
  */
 async function isEquivalent(unit: DockerUnit, copy: string, original: string): Promise<boolean> {
   const variables = await unit.variables();
-  // The options of an IPv6 lease replace the unit's own.
+  // With an IPv6 lease, ignore the unit's own IPv6 options, because the lease's options replace them.
   const wordsInForce = (command: string): readonly string[] =>
     wordsOf(variables.has('FLANNEL_IPV6_SUBNET') ? withoutIpv6Options(command) : command);
   const [copiedProgram = '', ...copiedWords] = wordsInForce(copy);

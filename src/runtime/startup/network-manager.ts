@@ -21,7 +21,7 @@ import { readInstalledDropIn } from './installed-drop-in.ts';
 
 const DIRECTORY = '/etc/NetworkManager';
 const INSTALLED_FILE = '/usr/lib/NetworkManager/conf.d/tsflannel.conf';
-/** The copy of INSTALLED_FILE that "doctor --fix" writes, or that serves a read-only /usr. It hides the installed file. */
+/** A copy of INSTALLED_FILE, written by "doctor --fix" or where /usr is read-only. It overrides INSTALLED_FILE. */
 const DEVICES_FILE: string = `${DIRECTORY}/conf.d/tsflannel.conf`;
 export const DOCKER0_FILE: string = `${DIRECTORY}/conf.d/tsflannel-docker0.conf`;
 /**
@@ -42,8 +42,8 @@ const FORMER_DIGESTS: readonly string[] = [
 ];
 
 /**
- * The result of an update, with notes for the user. The notes include failures, because NetworkManager is no reason for
- * a command to fail.
+ * The result of an update, with notes for the user. Failures become notes too, because a problem with NetworkManager
+ * must not fail the command.
  */
 export interface Outcome {
   readonly changed: boolean;

@@ -9,11 +9,11 @@ import type { DockerUnit } from './docker-unit.ts';
 import { readInstalledDropIn } from './installed-drop-in.ts';
 
 export interface NextStart {
-  /** The `--bip` that Docker's files set; null if none does. docker0 then keeps the subnet that it has. */
+  /** The `--bip` that Docker's files set; null if none does, in which case docker0 keeps its current subnet. */
   readonly bip: ConfiguredBip | null;
   /** Whether systemd starts Docker by a unit that takes tsflannel's drop-in. */
   readonly takesDropIn: boolean;
-  /** The later drop-in that discards the options of tsflannel's; null if there is none. */
+  /** The later drop-in that discards the options set by tsflannel's drop-in; null if there is none. */
   readonly overriddenBy: string | null;
 }
 

@@ -15,7 +15,10 @@ export interface RulesetDropIn {
   readonly ruleset: string;
 }
 
-/** The one kind of verdict map in these rules. An old nft gets another spelling (old-verdict-maps.ts), chosen at boot. */
+/**
+ * The only verdict map type in these rules. If nft is old, the drop-in rewrites the type at boot (see
+ * old-verdict-maps.ts).
+ */
 const VERDICT_MAP = 'typeof iifname : verdict';
 const FOR_OLD_NFT = `if nft --version | grep -q "v1.0.[0-8] "; then \\
 set -- "$$(printf %%s "$$1" | sed "s/${VERDICT_MAP}/${plainType(VERDICT_MAP)}/g")"; fi; \\
@@ -32,7 +35,8 @@ export function rulesetDropInText(
   { comment, table, family = 'ip', ruleset }: RulesetDropIn,
 ): string {
   const failure = `<3>tsflannel: Cannot load the nftables table ${table}, so external hosts may reach containers. Install nftables or correct the error above, then restart ${unit}.`;
-  // The message is passed in a variable, because "systemctl status" shows the command on a healthy host too.
+  // The message is passed in a variable, because "systemctl status" prints the command line, and would show the error
+  // text on a healthy host too.
   const variable = `NOTE_${table.toUpperCase().replaceAll('-', '_')}`;
   // systemd joins the lines, so each statement needs a semicolon.
   const lines = ruleset

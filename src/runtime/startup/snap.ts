@@ -6,7 +6,7 @@ import { DOCKER_TERMS, type RuntimeTerms } from '../../api/problems/runtime-term
 
 export const SNAP_UNIT = 'snap.docker.dockerd.service';
 export const SNAP_PID_FILE = '/run/snap.docker/docker.pid';
-/** The places of a dockerd that is not the snap's. */
+/** The paths at which dockerd is installed outside the snap. */
 export const DOCKERD_PROGRAMS: readonly string[] = [
   '/usr/bin/dockerd',
   '/usr/sbin/dockerd',

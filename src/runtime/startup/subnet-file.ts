@@ -10,7 +10,10 @@ import { readFileBounded, writeFileAtomic } from '../../lib/files/atomic-file.ts
 import { type Cidr, cidrBase, cidrFamily, cidrLength, parseCidr } from '../../lib/net/cidr.ts';
 import { type Family, ipAdd } from '../../lib/net/ip.ts';
 
-/** The name of a copy of subnet.env in the data directory. After a boot /run has none until an agent runs. */
+/**
+ * The name of the copy of subnet.env in the data directory. After a boot, /run lacks subnet.env until an agent
+ * writes it.
+ */
 export const SUBNET_FILE_COPY = 'subnet.env';
 
 export interface SubnetFile {
