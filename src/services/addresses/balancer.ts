@@ -41,13 +41,14 @@ export class Balancer implements Feature {
   #catalog: Catalog | null = null;
   /** The destinations that the kernel's table has, by service address. */
   #destinations: ReadonlyMap<Ip, Destinations> = new Map();
-  /** The replicas whose ports are in hairpin mode, each as its process and addresses. */
+  /** The replicas whose bridge ports are in hairpin mode, each identified by its pid and addresses. */
   #hairpinned: ReadonlySet<string> = new Set();
 
   constructor(options: BalancerOptions) {
     this.#system = options.system;
     const onError = (error: unknown): void => options.log.warn('services-not-balanced', messageOf(error));
-    // Connections that began while the table was missing have conntrack entries without NAT.
+    // Clean up conntrack after the table has been repaired: connections that began while it was missing have entries
+    // without NAT.
     this.#claim = options.tables.claim(SERVICES_TABLE, ['ip'], () => {
       if (!this.#isWriting) this.#clean();
     });

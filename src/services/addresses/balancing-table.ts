@@ -102,8 +102,9 @@ export function balancingTables(networks: readonly BalancedNetwork[]): readonly 
       ),
       'ip daddr @tsf-pools goto tsf-refuse',
     ]),
-    // A replica on this host must reply through the NAT, and not straight to the client. With br_netfilter the NAT sees the
-    // frames between two containers, which then have no input interface here and keep their source.
+    // Masquerade connections to a replica on this host, so that it replies through the NAT and not straight to the
+    // client. With br_netfilter, bridged frames between two containers pass the NAT anyway. They have no input
+    // interface in this hook, so the first rule does not match, and they keep their source address.
     baseChain('tsf-postrouting', POSTROUTING.services, [
       `iifname ${ANY_BRIDGE} ${toService} masquerade`,
       `ip saddr . ip daddr @tsf-loops ${toService} masquerade`,
@@ -112,7 +113,7 @@ export function balancingTables(networks: readonly BalancedNetwork[]): readonly 
     RETRY_CHAIN,
     baseChain('tsf-replies', PREROUTING.resets, [
       `${REFUSAL} ct original ip daddr @tsf-pools goto tsf-retry`,
-      // Packets that conntrack does not accept miss the NAT, and would circle on the pool's route.
+      // Drop packets that missed the NAT because conntrack did not accept them: they would loop on the pool's route.
       'iif "lo" ip daddr @tsf-pools drop',
       `${STRAY_RESET} iifname ${ANY_BRIDGE} drop`,
     ]),
@@ -125,7 +126,7 @@ export function balancingTables(networks: readonly BalancedNetwork[]): readonly 
 const partsOf = cached((service: BalancedService) => {
   const { address, active, reachable, local } = service;
   const suffix = address.replaceAll('.', '-');
-  // With a hash, an idle connection finds its replica again after conntrack has forgotten it.
+  // Choose the replica by a hash, so that an idle connection reaches the same replica after conntrack has forgotten it.
   const choice =
     active.length === 0
       ? { sets: [], rule: 'goto tsf-hold' }

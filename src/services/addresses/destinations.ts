@@ -31,7 +31,10 @@ export function mayStrand(before: Destinations | undefined, now: Destinations): 
   return hasLostActive || hasLostReachable;
 }
 
-/** Whether an entry ties a client to a withdrawn replica. Without it, the next packet chooses again. */
+/**
+ * Whether a conntrack entry ties a client to a withdrawn replica. Deleting such an entry lets the client's next
+ * packet choose another replica.
+ */
 export function isStranded(
   byAddress: ReadonlyMap<Ip, Destinations>,
   { original, reply, status }: Pick<ConntrackEntry, 'original' | 'reply' | 'status'>,
@@ -40,8 +43,8 @@ export function isStranded(
   if (destinations === undefined || destinations.active.includes(reply.src)) return false;
   const hasReply = (status & CT_STATUS.seenReply) !== 0;
   const isReachable = destinations.reachable.includes(reply.src);
-  // An established TCP connection may outlast an outage, and no other replica could continue it.
-  // A handshake with a reachable replica may complete before its entry is deleted.
+  // Keep an established TCP connection: it may outlast an outage, and no other replica could continue it. Also keep a
+  // handshake with a reachable replica, because it may complete before its entry is deleted.
   if (original.protocol === IP_PROTOCOL.tcp) return !hasReply && !isReachable;
   return !hasReply || !isReachable;
 }

@@ -25,7 +25,7 @@ interface Room {
 
 interface Priority {
   readonly includes: (container: LocalContainer) => boolean;
-  /** How many of the services that wait on a network get an address. */
+  /** How many of a network's services that are waiting for an address get one. */
   readonly share: (room: Room, waiting: number) => number;
 }
 

@@ -49,14 +49,17 @@ export interface AnnouncerOptions {
 }
 
 const ATTEMPT_MS = 10_000;
-/** The wait at shutdown to announce a change that RestartHold has delayed. Four announcers share five seconds. */
+/**
+ * How long shutdown waits to announce a change that RestartHold has delayed. It is short because the agent has four
+ * announcers, and must stop within five seconds.
+ */
 const LAST_ATTEMPT_MS = 400;
 const PAUSE_MS = 250;
 /** The pause between two attempts to have the feature level raised. */
 const RAISE_PAUSE_MS = 10_000;
 /**
- * The interval of the periodic comparison with the log. The address of an unused service becomes free without
- * any event.
+ * The interval of the periodic comparison with the log. It is needed because no event signals that the address of
+ * an unused service has become free.
  */
 const CHECK_MS = 60_000;
 
@@ -68,7 +71,7 @@ export class Announcer implements Feature, Progress {
   /** The log index of the last announcement. Comparing with an older state would repeat that announcement. */
   #awaitedIndex = 0;
   #notBeforeMs = 0;
-  /** When to propose again what the cluster has rejected for its feature level; null if it has not. */
+  /** When to retry the proposal that was rejected for needing a higher feature level; null if none was rejected. */
   #raiseAtMs: number | null = null;
 
   constructor(options: AnnouncerOptions) {
@@ -104,7 +107,10 @@ export class Announcer implements Feature, Progress {
     await this.#worker.finish();
   }
 
-  /** Like `releaseHold`, with a short wait. Otherwise the log would keep a dead container until the agent is back. */
+  /**
+   * Calls `releaseHold` at shutdown, and waits briefly for it. Without that call, the log would keep a dead
+   * container until the agent is back.
+   */
   async prepareStop(): Promise<void> {
     await settlesWithin(this.releaseHold(), LAST_ATTEMPT_MS);
   }

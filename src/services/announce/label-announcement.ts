@@ -39,7 +39,10 @@ function plan(nodeId: NodeId, catalog: Catalog, state: ClusterState): Plan {
   };
 }
 
-/** The announcement of what the log lacks and would accept; null if nothing. */
+/**
+ * The proposal that updates this host's labels in the log, limited to what the log would accept; null if there is
+ * nothing to change.
+ */
 function changeLabels(nodeId: NodeId, state: ClusterState, own: readonly LabelGroup[]): Proposal | null {
   const { groups, gone } = labelChanges(loggedList(state, nodeId).groups, own);
   const changes = { groups: allowedGroups(state, nodeId, groups), gone };
@@ -52,7 +55,7 @@ function problems(catalog: Catalog, { error, isWithholding }: Progress): readonl
     ...(catalog.sharing?.leftOut ?? []),
     ...withheld.map(({ name }): Omission => ({ name, cause: 'older-hosts' })),
   ];
-  // Hiding a container is probably intended, so the other causes come first.
+  // List hidden containers last, because the user probably hid them on purpose.
   omissions.sort((a, b) => Number(a.cause === 'hidden') - Number(b.cause === 'hidden'));
   const found = [...groupBy(omissions, ({ cause }) => cause)].map(([cause, cases]) =>
     problem('labels-not-shared', { cause, containers: [...new Set(cases.map(({ name }) => name))] }),

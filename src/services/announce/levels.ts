@@ -17,8 +17,8 @@ export function listAtLevel(catalog: Catalog, level: number): HostList | null {
 }
 
 /**
- * The names that a feature level allows. Projects and health need level 7. Services and aliases with a dot
- * need level 8.
+ * This host's DNS names, reduced to what a feature level allows. Projects and health need level 7. Level 8 adds
+ * services, and aliases that contain a dot.
  */
 export function namesAtLevel(own: HostNames, level: number): HostNames {
   const isOverLimit = own.containers.length > CONTAINER_NAMES_MAX;

@@ -59,7 +59,7 @@ function problems(catalog: Catalog, { error, isWithholding }: Progress): readonl
   return found;
 }
 
-/** The announcement of what the log lacks; null if nothing. */
+/** The proposal that brings this host's names in the Raft log up to date; null if they already are. */
 function setNames(nodeId: NodeId, state: ClusterState, own: HostNames): Proposal | null {
   const changes = nameChanges(loggedList(state, nodeId), own);
   const isEmpty = changes.containers.length === 0 && changes.gone.length === 0 && !changes.services;

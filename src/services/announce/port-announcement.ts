@@ -1,6 +1,6 @@
 /**
- * Announces which forwarded ports this host's containers publish. A cluster with such a port already has the
- * feature level for that. Pure.
+ * Announces which forwarded ports this host's containers publish. No feature level is checked, because a cluster that
+ * has a forwarded port already has the required level. Pure.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../api/problems/catalogue.ts';

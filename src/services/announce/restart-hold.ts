@@ -31,7 +31,7 @@ const MARGIN_MS = 5_000;
 /** A container that has run for this long is no longer in a crash loop. */
 const RECOVERED_MS = 300_000;
 
-/** One statement of a list, such as a container's record, or that the container is healthy. */
+/** One item of information in a container list, such as a container's record, or that the container is healthy. */
 type Fact = string;
 
 interface Absence {
@@ -48,7 +48,7 @@ interface Version {
 }
 
 export interface Held {
-  /** The newest catalog, but with this host's containers as the log is to have them. */
+  /** The newest catalog, but during a hold with this host's containers as they were last announced. */
   readonly catalog: Catalog;
   /** When the hold ends; infinite if nothing is held. */
   readonly untilMs: number;
@@ -109,7 +109,7 @@ export class RestartHold {
     }
   }
 
-  /** Until when the log may keep the announced version; null if the change is not a mere loss. */
+  /** The time until which the log may keep the announced version; null if the change does more than remove facts. */
   #endOfHold(announced: Version, { catalog, facts }: Version): number | null {
     if (facts.size >= announced.facts.size || catalog.settings !== announced.catalog.settings) return null;
     if (difference(facts, announced.facts).length > 0) return null;
@@ -174,8 +174,8 @@ function portFacts({ port, state }: Publication): readonly Fact[] {
 }
 
 /**
- * A fact, and a second one if its subject is healthy. They are separate, so that a container which returns as
- * "starting" adds nothing new.
+ * Returns `fact`, and a second fact for its health if `isHealthy`. The two are separate, so that a container which
+ * comes back as "starting" adds no new fact, which would end the hold.
  */
 function withHealth(fact: Fact, isHealthy: boolean): readonly Fact[] {
   return isHealthy ? [fact, `${fact} healthy`] : [fact];

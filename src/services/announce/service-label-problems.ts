@@ -68,7 +68,10 @@ function causeOf(
   return null;
 }
 
-/** The services that compete for the address which a container lacks: those of its full network, or else all services. */
+/**
+ * The services that hold the addresses for which a container's service is waiting: the services of the container's
+ * network if that network has no free service address, or else all services.
+ */
 function rivalsOf({ service, attachments }: LocalContainer, facts: ServiceFacts): readonly Service[] {
   for (const { id, range } of facts.networks) {
     if (!attachments.some(({ network }) => network === id)) continue;

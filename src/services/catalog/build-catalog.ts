@@ -36,7 +36,7 @@ export interface CatalogInputs {
   /** The ranges of other hosts that a local bridge still uses. */
   readonly shadowed?: readonly Cidr[];
   readonly local: readonly LocalContainer[] | null;
-  /** The published ports that the firewall does not lead to their container. */
+  /** The published ports that the firewall does not forward to their container. */
   readonly undelivered?: readonly PortRange[];
 }
 
@@ -89,7 +89,7 @@ function announcedHosts(inputs: CatalogInputs): readonly CatalogHost[] {
 function sharingOf({ nodeId, state, settings, local }: CatalogInputs, previous?: Catalog): Sharing | null {
   const networks = settings.sharingNetworks;
   const before = previous?.sharing ?? null;
-  // Leaving out the containers whose labels are still being read would make proxies drop their routes.
+  // Wait until all labels are read: a list that omits some containers would make proxies drop their routes.
   if (local === null || lacksLabels(local, networks)) return null;
   const roomBytes = state === null ? HOST_LABELS_BYTES_MAX : roomFor(state.labels, nodeId);
   const isUnchanged =

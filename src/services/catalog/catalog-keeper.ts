@@ -45,7 +45,7 @@ export interface CatalogKeeperOptions
   };
   readonly wantsDns: boolean;
   /**
-   * The published ports that the firewall does not lead to their container. Returns the same array until they
+   * The published ports that the firewall does not forward to their container. Returns the same array until they
    * change.
    */
   readonly undelivered?: () => readonly PortRange[];
@@ -129,14 +129,15 @@ export class CatalogKeeper implements AsyncDisposable {
     return unconfirmedProblem(this.#catalog);
   }
 
-  /** The other hosts whose containers are in use here, and whose lists arrive only through the log. */
+  /** The other hosts that have containers and are not lost, and whose container lists arrive only through the log. */
   get hostsWithoutList(): readonly CatalogHost[] {
     return this.#hostsInUse().filter(({ nodeId }) => this.#options.lists.versionOf(nodeId) === null);
   }
 
   /** Rebuilds the catalog if any input has changed: the log, received lists, leases, paths or Docker. Otherwise cheap. */
   refresh(): void {
-    // Use the guard, because a Worker would only log an exception, and leave the policies with an outdated catalog.
+    // The guard passes an exception to the supervisor. A Worker would only log it, and leave the policies with an
+    // outdated catalog.
     if (!this.#isClosed) this.#guard(() => this.#rebuild());
   }
 

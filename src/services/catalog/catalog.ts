@@ -24,17 +24,21 @@ export interface Catalog {
   readonly isCaughtUp: boolean;
   readonly settings: CatalogSettings;
   /**
-   * This host's containers; null before Docker has been read. Until then this host's list comes from the log.
+   * This host's containers; null before Docker has been read. Until then, this host's entry in `hosts` comes from the
+   * Raft log.
    */
   readonly local: readonly LocalContainer[] | null;
-  /** What this host has to tell the cluster; null while `local` is. */
+  /** The container list that this host announces to the cluster; null while `local` is null. */
   readonly own: HostList | null;
-  /** Which local containers proxies see; null before their labels have been read. */
+  /** The local containers whose labels are shared with proxies; null before the labels have been read. */
   readonly sharing: Sharing | null;
   /** All members, this host among them. */
   readonly hosts: readonly CatalogHost[];
   readonly services: readonly Service[];
-  /** The hosts that may have outdated identities of this one; left out if there are none. See unconfirmed.ts. */
+  /**
+   * The hosts that have not confirmed the current identities of this host's containers; left out if there are none. See
+   * unconfirmed.ts.
+   */
   readonly unconfirmed?: ReadonlyMap<NodeId, Unconfirmed>;
 }
 
@@ -67,7 +71,7 @@ export interface CatalogHost extends HostList {
   readonly isOutdated?: true;
   /** Whether the host is drained for maintenance. See draining.ts. */
   readonly isDrained: boolean;
-  /** The addresses of its containers with the label `io.tsflannel.prefer-local`. Only known of this host. */
+  /** The addresses of its containers with the label `io.tsflannel.prefer-local`. Set only for the local host. */
   readonly preferringLocal?: readonly Ip[];
 }
 

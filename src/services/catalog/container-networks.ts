@@ -1,6 +1,6 @@
 /**
- * The container networks as DNS needs to know them on this host: which address is in which, and who may reach
- * it. Pure.
+ * This host's view of the container networks, for DNS: which network an address belongs to, and who may reach that
+ * network. Pure.
  */
 
 import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/leases/lease.ts';
@@ -57,8 +57,8 @@ export function networkAt(named: readonly NetworkWithSlice[], ip: Ip): NetworkWi
 }
 
 /**
- * Whether the agent may pass a container's query on to the resolver that it was sent to. The agent sends as
- * the host, so it would otherwise carry data out of an internal network, or from one network into another.
+ * Whether the agent may forward a container's query to the resolver that it was sent to. A forwarded query comes from
+ * the host, so without this check it could carry data out of an internal network, or from one network into another.
  */
 export function mayPassOn({ named, sharedRanges, gateways }: ContainerNetworks, from: Ip, to: Ip): boolean {
   const source = networkAt(named, from);

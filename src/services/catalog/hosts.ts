@@ -1,4 +1,4 @@
-/** The names and addresses of hosts, and the parts of a host's list. Pure. */
+/** The addresses of hosts, and filters for a host's container list and names. Pure. */
 import type { HostList, HostNames } from '../../cluster/state/containers/host-list.ts';
 import { networkOfKey } from '../../cluster/state/containers/names.ts';
 import { subnetsOf } from '../../cluster/state/leases/lease.ts';
@@ -11,8 +11,8 @@ import { type Cidr, cidrBase, cidrContains } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 
 /**
- * A host's public addresses. Behind NAT those lead to a router, so the host's addresses in its own subnets
- * are given.
+ * A host's public addresses. For a host behind NAT, whose public addresses lead to a router, the base addresses of its
+ * subnets are returned instead.
  */
 export function hostAddresses(state: ClusterState, { nodeId, address, behindNat }: Member): readonly Ip[] {
   const lease = ownLease(state, nodeId);

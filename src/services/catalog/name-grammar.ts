@@ -13,12 +13,12 @@ export interface Reading {
   readonly qualifier: string;
 }
 
-/** A name that a person has typed, as it would be in a query. */
+/** Converts a typed name to its form in a query: lower case, without a trailing dot. */
 export function normaliseName(typed: string): string {
   return typed.toLowerCase().replace(/\.$/, '');
 }
 
-/** All readings of a name in lower case, with or without the domain. */
+/** All readings of `text`, which must be in lower case and may end in the cluster's domain. */
 export function parseName(text: string): readonly Reading[] {
   const relative = isInDomain(text) ? text.slice(0, -DOMAIN_SUFFIX.length) : text;
   const [name, rest] = splitName(relative);

@@ -94,7 +94,7 @@ export function entriesOf({ allowFrom, project }: ContainerIdentity): readonly s
   return allowFrom ?? (project === null ? NONE : DEFAULT_ENTRIES);
 }
 
-/** The narrowest entry of the server's label that would permit an attempt. */
+/** The narrowest entry for the server's allow-from label that would permit a connection attempt. */
 export function missingEntry({ client, server, protocol, port }: Attempt): string {
   const isSibling = client.project !== null && client.project === server.project;
   const short = isSibling && client.service?.toLowerCase() !== NO_ENTRY ? client.service : null;

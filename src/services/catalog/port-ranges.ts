@@ -5,8 +5,8 @@ import { hasPortRange, PROJECTS_LEVEL } from '../../config/restrictions.ts';
 import { cached, NONE } from '../../lib/collections/immutable.ts';
 
 /**
- * The identities without the entries that a feature level lacks; the same list if it allows all. Leaving out
- * an entry only ever permits less.
+ * The identities without the allow-from entries that feature level `level` does not support; the same array if it
+ * supports them all. Leaving out an entry only ever permits less.
  */
 export function identitiesAtLevel(
   identities: readonly ContainerIdentity[],
@@ -25,8 +25,8 @@ const atLevel9 = cached((identity: ContainerIdentity): ContainerIdentity => {
 });
 
 /**
- * The entries that a feature level allows. An older host rejects a whole list or report that has a port
- * range.
+ * The allow-from entries that a feature level supports. An older host rejects a whole container list or report that
+ * has a port range.
  */
 export function entriesAtLevel(entries: readonly string[], level: number): readonly string[] {
   return level >= PROJECTS_LEVEL ? entries : entries.filter((entry) => !hasPortRange(entry));

@@ -13,8 +13,8 @@ import type { Catalog, CatalogHost, HostedContainer, Service } from './catalog.t
 import { isSubstitute } from './draining.ts';
 
 /**
- * The services for these addresses. It rebuilds only those that are new, or whose name a changed host uses;
- * `previous` only saves work.
+ * The services for these addresses. `previous` only saves work: a service from it is reused unless a changed host
+ * uses the service's name.
  */
 export function servicesOf(
   addresses: readonly ServiceAddress[],
@@ -38,8 +38,9 @@ export function servicesOf(
 interface HostIndex {
   readonly host: CatalogHost;
   /**
-   * The names in use on each network: those of containers, of their services, and owned names. The value is true if a
-   * container that is no replica has the name, and so hides the service of that name.
+   * The names in use on each network: those of containers and their services, and the host's `ownedNames`. The
+   * value is true if the name belongs to a container that is not a replica of the service with that name, and so
+   * hides the service.
    */
   readonly names: ReadonlyMap<string, ReadonlyMap<string, boolean>>;
   readonly byService: ReadonlyMap<string | undefined, readonly NamedContainer[]>;
@@ -63,7 +64,7 @@ const ownedByName = cached((keys: CatalogHost['ownedNames']) => groupBy(keys, na
 
 function toService({ network, name, address }: ServiceAddress, hosts: readonly HostIndex[]): Service {
   const replicas: HostedContainer[] = [];
-  /** The projects that own the name; an empty string stands for none. */
+  /** The Compose projects that own the name; an empty string stands for an owner without a project. */
   const projects = new Set<string>();
   for (const { host, byService } of hosts) {
     for (const container of byService.get(name) ?? NONE)

@@ -29,7 +29,8 @@ export function catalogSettings({
   const networks = containerNetworks(snapshot);
   return {
     subnets: isRouting ? [own, ...draining].flatMap(subnetsOf) : [],
-    // Pass no query on to another network's gateway: a DNS server there would respond with that network's names.
+    // With Podman, list no gateways, so that no query is forwarded to another network's gateway. Podman's DNS server
+    // there would respond with that network's names.
     networks: hasDnsOnBridges ? { ...networks, gateways: [] } : networks,
     balancedNetworks: named?.withServices?.filter((id) => routed.has(id)) ?? [],
     policedNetworks: networks.named

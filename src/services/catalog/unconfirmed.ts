@@ -43,7 +43,10 @@ export function closureBetween(closures: readonly Closure[], a: Ip, b: Ip): Clos
   return closures.find((closure) => separates(closure, a, b) || separates(closure, b, a));
 }
 
-/** Whether a confirmation is on its way, and normally arrives within milliseconds. */
+/**
+ * Whether a closure waits for a host whose container list updates arrive here. Such a host normally confirms within
+ * milliseconds.
+ */
 export function awaitsConfirmation(catalog: Catalog): boolean {
   return allClosures(catalog).some(({ hasList }) => hasList);
 }

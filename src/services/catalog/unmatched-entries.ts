@@ -12,8 +12,8 @@ import { identityName, selectorsOf } from './permissions.ts';
 type Identity = Omit<ContainerIdentity, 'address'>;
 
 /**
- * The entries of a network's `--allow-from` that match no container. Only for a network with a policy,
- * because hosts announce no identities on others.
+ * The entries of a network's `--allow-from` that match no container. The network must have a policy, because hosts
+ * announce container identities only on such networks.
  */
 export function unmatchedOnNetwork(
   { id, range, allowFrom = [] }: Pick<NamedNetwork, 'id' | 'range' | 'allowFrom'>,

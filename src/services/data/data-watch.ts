@@ -1,7 +1,7 @@
 /**
- * Queries the hosts that share a Compose project with this host for the data that they write, to detect diverging
- * copies. The responses are used only for warnings, so they stay out of the Raft log, where they would need a new
- * feature level.
+ * Queries the hosts that share a Compose project with this host for digests of the data that their containers write,
+ * to detect diverging copies. The responses are used only for warnings, so they stay out of the Raft log, where they
+ * would need a new feature level.
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { Problem } from '../../api/status.ts';
@@ -73,7 +73,10 @@ export class DataWatch implements Feature {
     return this.#local.projects;
   }
 
-  /** The services with data that run in the wrong place. The array stays the same until they change. */
+  /**
+   * The stateful services that run on a host where `spread` has not placed them. The array stays the same until they
+   * change.
+   */
   get secondCopies(): readonly SecondCopy[] {
     return this.#secondCopies;
   }

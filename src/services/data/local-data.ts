@@ -41,8 +41,8 @@ export class LocalDataReader {
   readonly #engine: Engine;
   readonly #root: string;
   /**
-   * The runtime's responses, by container and path. A container that changes is a new object, and so is
-   * queried again.
+   * The runtime's responses, by container and API path. A container that changes is a new object, and so is queried
+   * again.
    */
   readonly #responses = new WeakMap<EngineContainer, Map<string, readonly MountFacts[]>>();
 

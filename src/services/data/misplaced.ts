@@ -42,7 +42,7 @@ export interface SecondCopy {
   /** The other hosts on which it is known to run. */
   readonly alsoOn: readonly string[];
   readonly placedOn: readonly string[];
-  /** Whether another copy is seen running, and this host's placement does not provide for both. */
+  /** Whether another copy is seen running, and the placement recorded on this host does not include both copies. */
   readonly runsTwice: boolean;
 }
 
@@ -53,7 +53,8 @@ export function originalOf(
   mounts: readonly MountFacts[],
 ): RecordedService | undefined {
   const namesake = record.services.find(({ key }) => key === service);
-  // The record lacks the volumes that only the image of a remote service declares.
+  // Check the container's anonymous volumes too: for a service placed on another host, the record lacks the volumes
+  // that only the image declares.
   const hasAnonymousData = mounts.some(
     (mount) => isAnonymousVolume(mount) && classifyMount(mount) === 'data',
   );

@@ -45,7 +45,7 @@ export function unplacedContainers(
     const recorded = record?.services.find(({ key, hasLeft }) => key === service && !hasLeft);
     if (record === undefined || recorded === undefined) return [];
     if (!isPlacedHere(record, recorded)) return unplaced;
-    // `spread` leaves the stopped containers of inactive profiles on the old network.
+    // A stopped container does not count, because `spread` leaves those of inactive profiles on the old network.
     if (container.state === 'stopped') return [];
     return replaced.some((network) => isOwnAndUsed(network, COMPOSE_PROJECT)) ? unplaced : [];
   });

@@ -24,16 +24,16 @@ export const RECORD_BYTES_MAX: number = 4 << 20;
 const recordedService = openObject({
   key: string,
   hosts: array(string),
-  /** Where it writes data: names of volumes, absolute paths, and `anonymous:TARGET`. */
+  /** Where the service writes data: names of volumes, absolute paths, and `anonymous:TARGET`. */
   data: array(string),
   /** Its published ports; left out if there is no record of them. */
   ports: optional(array(string)),
-  /** Set if the Compose file no longer has it. */
+  /** Set if the service is no longer in the Compose file. */
   hasLeft: optional(boolean),
 });
 
 const placementRecord = openObject({
-  /** This host's name at that time. */
+  /** This host's name when the record was written. */
   host: string,
   /** All hosts of the command line. */
   hosts: array(string),

@@ -43,15 +43,15 @@ const mountDigests = cached((local: readonly LocalContainer[]): readonly string[
   writersAmong(local).flatMap(({ project, mounts }) => mounts.map((mount) => digestOf(project, mount))),
 );
 
-/**
- * The digest that reports the state of a service. No mount has such a name, so older agents ignore these
- * digests.
- */
+/** The digest that reports the state of a service. It matches no mount's digest, so older agents ignore it. */
 export function stateDigest(project: string, state: ServiceState, service: string): string {
   return digestOf(project, `${state}:${service}`);
 }
 
-/** The other hosts of the projects that `spread` has placed, and of those that have data on this host. */
+/**
+ * The other live hosts that share a project with this host: either a project that `spread` has placed, or one that
+ * writes data on this host.
+ */
 export function partnerHosts({ local, hosts }: Containers, { projects }: LocalData): readonly CatalogHost[] {
   const writers = writersAmong(local ?? NONE);
   const active = projects.filter(({ running, misplaced }) => running.length + misplaced.length > 0);

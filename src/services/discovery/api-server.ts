@@ -1,6 +1,6 @@
 /**
- * Serves the containers of one network as a read-only Docker API. No request does much work at once, so Raft
- * and DNS go on.
+ * Serves the containers of one network as a read-only Docker API. Requests do their work in small steps, so that they
+ * do not block Raft and DNS.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { pipeline } from 'node:stream/promises';

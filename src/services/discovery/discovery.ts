@@ -13,13 +13,16 @@ export type DiscoveryOptions = Pick<DiscoverySocketsOptions, 'runDir' | 'onError
 export class Discovery implements Feature {
   readonly #options: DiscoveryOptions;
   readonly #worker: Worker;
-  /** Resolves when the sockets have a catalog that has caught up. With an earlier catalog, proxies could lose routes. */
+  /**
+   * Resolves once the sockets have an up-to-date catalog. Just after a start, the catalog may be incomplete, and
+   * serving it could make proxies drop routes.
+   */
   readonly #informed: Promise<void>;
   readonly #supervisor = currentSupervisor();
   #markInformed: () => void = () => undefined;
   #catalog: Catalog | null = null;
   #visible: VisibleContainers | undefined;
-  /** The sockets. Null until a network shares labels, so that other agents never load an HTTP server. */
+  /** The sockets. Null until a network shares labels, so that the HTTP server is loaded only where it is needed. */
   #sockets: DiscoverySockets | null = null;
 
   constructor(options: DiscoveryOptions) {

@@ -1,6 +1,6 @@
 /**
- * The fields that Docker always sends, but that hosts do not share. Clients read them without checking that
- * they exist, so each has the empty value of its type.
+ * Placeholders for the fields that Docker's API always sends, but that hosts do not share with each other. Clients
+ * read them without checking that they exist, so each has the empty value of its type.
  */
 
 const UNKNOWN_TIME = '1970-01-01T00:00:00Z';

@@ -44,12 +44,16 @@ export class EventStreams {
     const departures = [...changes, ...this.#departures].filter(
       ({ container }) => !listing.byId.has(container.id),
     );
-    // Departed containers may have labels of a prefix that is no longer shared.
+    // Forget the departures if the shared label prefixes have changed: they may carry labels that are no longer
+    // shared.
     const hasSamePrefixes = isDeepStrictEqual(before.network.shareLabels, listing.network.shareLabels);
     this.#departures = hasSamePrefixes ? departures.slice(0, DEPARTURES_MAX) : [];
   }
 
-  /** Adds a client. One that has missed a change since `sinceMs` first learns what has gone and what runs. */
+  /**
+   * Adds a client. If anything has changed since `sinceMs`, the client first gets events for the departed containers
+   * and for the running ones.
+   */
   subscribe(subscriber: Subscriber, sinceMs: number | null): void {
     this.#subscribers.add(subscriber);
     subscriber.stream.on('close', () => this.#subscribers.delete(subscriber));
@@ -82,7 +86,7 @@ function send(changes: readonly Change[], network: NamedNetwork, subscribers: It
   }
 }
 
-/** The values of an event for filters. The filter `event=health_status` matches every health. */
+/** The values that filters match an event against. `event=health_status` matches every health status. */
 function eventFacts({ action, container }: Change, network: NamedNetwork): Facts {
   return { ...containerFacts(container, network), event: [action, action.replace(/:.*/, '')] };
 }

@@ -26,7 +26,10 @@ const SOCK_STREAM = 1;
 const SOCK_CLOEXEC = 0o2000000;
 const O_PATH = 0o10000000;
 
-/** The listening socket's descriptor: the previous agent's, in which connections may be waiting, or else a new one. */
+/**
+ * Returns the descriptor of the listening socket. Reuses the previous agent's socket, on which connections may be
+ * waiting, or else binds a new socket.
+ */
 export function openSocket(runDir: string, network: string): number {
   const path = pathOf(runDir, network);
   const directory = dirname(path);
@@ -67,7 +70,8 @@ export function claimFile(path: string, kind: 'directory' | 'socket', mode: numb
     const found = fstatSync(fd);
     const isOfKind = kind === 'socket' ? found.isSocket() : found.isDirectory();
     if (!isOfKind) throw new HostError(`${path} is not a ${kind}`);
-    // This names the file that was checked, whatever is at `path` by now. fchmod rejects O_PATH descriptors.
+    // Use the /proc path, which refers to the checked file even if `path` has been replaced since. fchmod is no
+    // option, because it rejects O_PATH descriptors.
     const checked = `/proc/self/fd/${fd}`;
     const uid = process.geteuid?.() ?? 0;
     if (found.uid !== uid) chownSync(checked, uid, -1);

@@ -19,8 +19,8 @@ export function listingOf(network: NamedNetwork, containers: readonly Container[
 }
 
 /**
- * Finds a container by id, name, or the start of exactly one id. A name that replicas on several hosts have
- * finds the first.
+ * Finds a container by id, name, or unique id prefix. If replicas on several hosts share the name, returns the
+ * first.
  */
 export function findContainer({ byId }: Listing, key: string): Container | undefined {
   if (byId.has(key)) return byId.get(key);

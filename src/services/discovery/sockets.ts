@@ -14,8 +14,8 @@ import { openSocket, removeSocket, socketIdentity } from './listening-socket.ts'
 export interface DiscoverySocketsOptions {
   readonly runDir: string;
   /**
-   * Resolves when the catalog has caught up, which must be soon. Requests wait for it, because an outdated
-   * list could lack routes.
+   * Resolves when the catalog has caught up. Requests wait for this, because an outdated container list could lack
+   * routes, so it must resolve soon.
    */
   readonly informed: Promise<void>;
   readonly onError: (error: unknown) => void;
@@ -23,13 +23,13 @@ export interface DiscoverySocketsOptions {
 
 interface Listener {
   readonly http: HttpServer;
-  /** The identity of its socket file. */
+  /** The `socketIdentity` of the socket file when it was opened. */
   readonly file: string | null;
 }
 
 /** How often the socket files are checked. */
 const CHECK_MS = 2_000;
-/** The sockets close once no request has come for QUIET_MS, or after DRAIN_MS. */
+/** At shutdown, the sockets close once no request has come for QUIET_MS, or at the latest after DRAIN_MS. */
 const QUIET_MS = 250;
 const DRAIN_MS = 1_000;
 

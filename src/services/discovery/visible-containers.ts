@@ -9,14 +9,14 @@ import { type Container, containersOf } from './documents.ts';
 
 export interface VisibleContainers {
   readonly containers: readonly Container[];
-  /** The host whose container is listed under each id that Docker has given. */
+  /** For each container id that Docker has assigned, the host whose container is listed under that id. */
   readonly idOwners: ReadonlyMap<string, NodeId>;
 }
 
 /**
- * The containers that proxies see. Cloned machines have containers with the same id, and a host could repeat
- * another's on purpose. The id then stays with the host that had it first, and the other container is listed
- * under a new one.
+ * The containers that proxies see. Cloned machines have containers with the same id, and a host could copy another
+ * host's container id on purpose. The id then stays with the host that had it first, and the other container is listed
+ * under a new id.
  */
 export function visibleContainers(
   hosts: readonly CatalogHost[],
@@ -69,8 +69,8 @@ const expanded = new WeakMap<
 >();
 
 /**
- * The containers of a group. An unchanged group gives the same objects again, so that the sockets need not
- * compare them.
+ * The containers of a group. An unchanged group returns the same objects, so that the discovery sockets can skip the
+ * deep comparison when they look for changes.
  */
 function expand(group: LabelGroup, host: string): readonly Container[] {
   const known = expanded.get(group);

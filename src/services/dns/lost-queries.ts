@@ -15,7 +15,7 @@ export interface DockerFacts {
   readonly named: readonly NetworkWithSlice[];
   /** Whether Docker sends the queries of containers without `dns` from the host's network namespace. */
   readonly forwardsFromHost: boolean;
-  /** Whether it does so even for those on internal networks. */
+  /** Whether Docker forwards queries from the host's namespace even for containers on internal networks. */
   readonly forwardsInternal: boolean;
 }
 

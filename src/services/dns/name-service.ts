@@ -63,8 +63,8 @@ export interface NameServiceOptions {
 }
 
 /**
- * The intervals at which the resolver settings are read again, and at which the kernel's table drops the
- * names from recent queries that have expired.
+ * SETTINGS_MS is the interval for rereading the resolver settings. TABLE_MS is the interval for removing expired
+ * names, which recent queries had added, from the kernel's interception table.
  */
 const SETTINGS_MS = 5_000;
 const TABLE_MS = 60_000;
@@ -176,8 +176,8 @@ export class NameService implements Feature {
   }
 
   /**
-   * The recent lookups that got no address. Lookups of unknown names are found only after a first call, so they appear
-   * from the second call on.
+   * The recent lookups that got no address. Each call starts background checks of the names that may not exist, so
+   * lookups of such names appear only in a later call.
    */
   pollFailedLookups(): readonly FailedLookup[] {
     const { failures } = this.#usage;
@@ -273,7 +273,7 @@ export class NameService implements Feature {
     this.#interceptor.wake();
   }
 
-  /** Looks again at the queries that wait for Docker to describe their sender. */
+  /** Retries the held queries, such as those whose sending container Docker has not reported yet. */
   retryQueries(): void {
     this.#responder.retry();
   }
@@ -405,8 +405,8 @@ export class NameService implements Feature {
   }
 
   /**
-   * The resolver to query about the LAN's names: `asked`, or with Podman the host's first resolver. Podman's
-   * DNS server knows the containers, so they would be mistaken for machines of the LAN.
+   * The resolver to query about the LAN's names: `asked`, or with Podman the host's first resolver. Podman's DNS
+   * server also resolves container names, so it would make containers look like machines of the LAN.
    */
   #lanResolver(asked: Resolver): Resolver {
     const [to] = this.#options.engine.runtime.hasDnsOnBridges ? this.#settings.resolvers : [];

@@ -21,7 +21,7 @@ import type { Usage } from './usage.ts';
 /** How many projects are named for an ambiguous name. */
 const SHOWN = 5;
 
-/** The problems that follow from which containers exist. */
+/** The naming problems that follow from the existing containers alone, regardless of any queries. */
 export function namingProblems(scope: Scope, containers: readonly LocalContainer[]): readonly Problem[] {
   const directory = scope.directory.shared;
   const holders = projectsByName(directory);
@@ -70,8 +70,8 @@ function dockerConflicts(holders: ProjectsByName, containers: readonly LocalCont
 }
 
 /**
- * Finds the names that Docker may resolve on the wrong network. For a container on several networks, Docker
- * takes a container of this host from any of them.
+ * Finds the names that Docker may resolve on the wrong network. For a client on several networks, Docker responds with
+ * a local container from any of those networks.
  */
 function networkConflicts(scope: Scope, containers: readonly LocalContainer[]): readonly Problem[] {
   const { directory } = scope;
@@ -94,7 +94,7 @@ function networkConflicts(scope: Scope, containers: readonly LocalContainer[]): 
 }
 
 /**
- * Finds the names that several projects have on one named network, where they all share its names. Skips a
+ * Finds the names that several projects use on one named network, where all projects share one namespace. Skips a
  * network with an enforced policy, on which no connection goes astray.
  */
 function mergedNames(scope: Scope, containers: readonly LocalContainer[]): readonly Problem[] {
@@ -218,7 +218,7 @@ export function ndotsProblems(
   return problemIf(withNdots, (places) => problem('names-ndots', { places }));
 }
 
-/** The problem of a container that would get an address for a short name if it were no DNS server. */
+/** Reports a container that gets no address for a short name only because it is a DNS server itself. */
 export function dnsServerProblems(scope: Scope, client: LocalContainer, name: string): readonly Problem[] {
   const isMember = client.isOnNetwork || client.networks.length > 0;
   if (client.getsShortNames || !isMember) return [];

@@ -44,7 +44,7 @@ export class ResponseCheck {
 
   #facts(): ResponseFacts {
     const { root, engine, rules, address, forwardsFromHost } = this.#options;
-    // Docker queries the servers of daemon.json from the containers, in every version.
+    // Every Docker version sends queries for the DNS servers in daemon.json from the container's network namespace.
     const ofDaemon = readDaemonResolvers(root);
     return {
       rules,

@@ -1,6 +1,6 @@
 /**
- * Finds the short names that containers keep looking up and nobody has, which are usually misspelled. The agent
- * gets copies of such queries, but not the responses, so it repeats a query when somebody wants the list.
+ * Finds the short names that containers keep looking up but that do not exist, usually because they are misspelled. The
+ * agent gets copies of such queries, but not the responses, so it repeats a query when the list is requested.
  */
 import { randomBytes } from 'node:crypto';
 import { FAILURE_SECONDS } from '../../api/applications.ts';
@@ -22,7 +22,7 @@ interface Lookup extends FailedLookup {
  * service.
  */
 const REPEATS_MIN = 2;
-/** The most names that are checked at a time. The other sockets for the resolver are left to containers. */
+/** The most names that are checked at a time, which leaves the remaining upstream sockets for containers' queries. */
 const CHECKED_MAX = 16;
 const TIMEOUT_MS = 2_000;
 const LIFETIME_MS = FAILURE_SECONDS * 1_000;
@@ -69,8 +69,8 @@ export class UnknownNames {
   }
 
   /**
-   * Whether the resolver has no record for any of these names. False without a response, because the
-   * container may have another resolver.
+   * Whether none of these names has a record at the resolver. False if the resolver does not respond, because the
+   * container may have another one.
    */
   async #lacksAll(resolver: Resolver, names: readonly string[]): Promise<boolean> {
     for (const name of names) {

@@ -34,13 +34,16 @@ export interface FailedLookup {
 export class Usage {
   /** The names that the agent has answered. */
   readonly answered: ExpiringMap<string, true> = new ExpiringMap(60 * MINUTE_MS, NAMES_MAX);
-  /** The names that the agent has left to the resolver for a sender in the host's network namespace. */
+  /** The names whose queries came from the host's network namespace and were answered by the upstream resolver. */
   readonly passedOn: ExpiringMap<string, true> = new ExpiringMap(60 * MINUTE_MS, NAMES_MAX);
   /** The names with a dot that a resolver has other addresses for, such as `web.app`. */
   readonly external: ExpiringMap<string, true> = new ExpiringMap(5 * MINUTE_MS, NAMES_MAX);
   /** The recent uses of another project's names, by container and name. */
   readonly crossings: ExpiringMap<string, Crossing> = new ExpiringMap(10 * MINUTE_MS, NAMES_MAX);
-  /** The containers that got no address because several of their networks have a name. By container and name. */
+  /**
+   * The recent lookups that got no address because the name exists on several of the container's networks, by container
+   * and name.
+   */
   readonly ambiguities: ExpiringMap<string, Pick<Crossing, 'container' | 'name'>> = new ExpiringMap(
     10 * MINUTE_MS,
     NAMES_MAX,

@@ -9,7 +9,7 @@ import { groupBy } from '../../lib/collections/group-by.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 
 export const DENIAL_MS: number = DENIAL_DAYS * 24 * 3_600_000;
-/** How long after a packet the container at one of its ends may still become known. */
+/** How long after a packet its unknown client or server may still be identified as a new container. */
 export const IDENTIFICATION_MS = 5_000;
 /** The most records of one client, so that a port scan cannot displace the others. */
 const PER_CLIENT_MAX = 128;

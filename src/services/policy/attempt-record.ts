@@ -1,5 +1,6 @@
 /**
- * The sets in which the kernel records attempts that a policy may deny. They keep them while no agent runs. Pure.
+ * The nftables sets in which the kernel records connection attempts that a policy may deny. The records persist while
+ * no agent runs. Pure.
  */
 import { DENIAL_DAYS } from '../../config/limits.ts';
 import { type Chain, type NamedSet, regularChain } from '../../linux/firewall/nft/nft-description.ts';

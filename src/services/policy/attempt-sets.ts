@@ -1,4 +1,4 @@
-/** Reads and empties the sets of attempt-record.ts in one table. */
+/** Reads and empties one table's nftables sets of recorded connection attempts (see attempt-record.ts). */
 
 import { type Drop, readRecord, type SetReader } from '../../dataplane/firewall/drivers/read-drops.ts';
 import type { ObjectName, TableName } from '../../linux/firewall/nft/nft-description.ts';

@@ -1,4 +1,7 @@
-/** The policy rules that cut local containers off from hosts that have not yet confirmed their identities. Pure. */
+/**
+ * The policy rules that cut a local container off from hosts that have not yet confirmed receiving its identity.
+ * Pure.
+ */
 import { isGateway } from '../../dataplane/firewall/rules/restricted/egress.ts';
 import { cidrBase, cidrLength, netmask } from '../../lib/net/cidr.ts';
 import { type Chain, type NamedSet, regularChain } from '../../linux/firewall/nft/nft-description.ts';
@@ -7,7 +10,7 @@ import type { NetworkWithSlice } from '../catalog/container-networks.ts';
 import type { Closure } from '../catalog/unconfirmed.ts';
 import { ATTEMPT_RECORD } from './attempt-record.ts';
 
-/** Pairs of a local address and the base of another host's slice. */
+/** The set of blocked pairs: a local container's address, and the base address of another host's slice. */
 export function closedSet(closures: readonly Closure[]): NamedSet {
   const pairs = closures.flatMap(({ addresses, slice }) =>
     addresses.map((address) => `${address} . ${cidrBase(slice)}`),
@@ -15,7 +18,7 @@ export function closedSet(closures: readonly Closure[]): NamedSet {
   return growingSet('tsf-closed', 'ipv4_addr . ipv4_addr', pairs);
 }
 
-/** The chain for a network's packets that match the set, and the rules that lead there. */
+/** The chain that drops a network's packets that match `closedSet`, and the rules that jump to that chain. */
 export function closingRules({ id, range, slice, policy }: NetworkWithSlice): {
   readonly chains: readonly Chain[];
   readonly jumps: readonly string[];

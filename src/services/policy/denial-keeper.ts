@@ -1,4 +1,7 @@
-/** Moves the attempts that policies deny from the kernel into a log, and keeps that in denials.json. */
+/**
+ * Moves the records of connection attempts that policies have denied from the kernel into a log, and saves the log in
+ * denials.json.
+ */
 import type { Denial } from '../../api/applications.ts';
 import { DENIALS_MAX } from '../../config/limits.ts';
 import { Worker } from '../../lib/async/worker.ts';
@@ -64,7 +67,7 @@ export class DenialKeeper {
     };
   }
 
-  /** Empties the kernel's sets, whose records refer to `networks` from now on. Never rejects. */
+  /** Moves the records in the kernel's sets into the log. Later records are attributed to `networks`. Never rejects. */
   async collect(networks: readonly PolicyNetwork[]): Promise<void> {
     const before = this.#log.owners ?? { networks, departed: [] };
     const attempts = before.networks.length === 0 ? [] : await this.#sets.take();

@@ -43,8 +43,8 @@ export function unconfirmedDenial(
 }
 
 /**
- * The attempts that are dropped for the same reason, and between the same containers, after the networks have changed.
- * Of those with the same ends and port, the first stays.
+ * The attempts that would still be dropped after the networks have changed, for the same reason and between the same
+ * containers. Of several attempts with the same addresses, protocol and port, only the first is kept.
  */
 export function stillUnconfirmed(
   attempts: readonly RecordedAttempt[],

@@ -58,7 +58,7 @@ const byName = cached(({ local, remote }: PolicyNetwork) => groupBy([...local, .
 
 function attribute(attempt: RecordedAttempt, { networks }: PolicyOwners): DenialRecord | null {
   const network = networks.find(({ range }) => cidrContains(range, attempt.from));
-  // Nothing can listen on port 0, and no entry can name it.
+  // Ignore port 0: nothing can listen on it, and no allow entry can name it.
   if (network === undefined || attempt.port === 0) return null;
   if (unconfirmedDenial(attempt, networks, attempt.lastMs) !== null) return null;
   return withEnds({ ...attempt, network: network.id, client: null, server: null }, network);
@@ -76,7 +76,7 @@ export interface Departure {
   readonly atMs: number;
 }
 
-/** Adds the containers of `before` that `after` lacks, and forgets those that left long ago. */
+/** Returns the `known` departures that are still recent, plus the containers of `before` that `after` lacks. */
 export function departures(
   known: readonly Departure[],
   before: readonly PolicyNetwork[],
@@ -102,7 +102,8 @@ const byFormerAddress = cached((departed: readonly Departure[]) =>
 function departureMeant(record: DenialRecord, departed: readonly Departure[]): Departure | undefined {
   const { client, server: owner, to, lastMs } = record;
   const wasMeantFor = ({ server, network, atMs }: Departure): boolean => {
-    // If the new owner is the same service, the client meant that one, and its stricter label causes a real denial.
+    // If the address's new owner is the same service as the departed container, the client meant the new owner. The
+    // denial is then real, and caused by the new owner's stricter label.
     const isSuccessor = owner !== null && identityName(owner) === identityName(server);
     const isSoonAfter = lastMs > atMs - IDENTIFICATION_MS && lastMs < atMs + STRAGGLER_MS;
     if (client === null || isSuccessor || !isSoonAfter) return false;
@@ -132,7 +133,10 @@ function isBroadcast({ to }: DenialRecord, { range }: PolicyNetwork): boolean {
   return to === cidrLast(range) || !cidrContains(range, to);
 }
 
-/** The records for users, without those whose containers may be about to become known. */
+/**
+ * Converts the records to the denials that users see. Leaves out a record whose server is unknown (except for
+ * broadcasts), or whose unknown client may still be identified.
+ */
 export function describeDenials(
   records: readonly DenialRecord[],
   networks: readonly PolicyNetwork[],

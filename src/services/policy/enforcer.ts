@@ -62,7 +62,7 @@ export class Enforcer implements Feature {
   readonly #tables: FrameTables;
   readonly #writer: Worker;
   #catalog: Catalog | null = null;
-  /** Why the policies cannot follow the containers; null if they can. */
+  /** Why the policy rules cannot be updated as containers change; null if they can. */
   #obstacle: Obstacle | null = null;
   #networks: readonly PolicyNetwork[] | null = null;
   #withPeers: readonly PolicyNetwork[] | undefined;
@@ -85,7 +85,7 @@ export class Enforcer implements Feature {
     this.#writer = new Worker({
       run: () => this.#write(),
       intervalMs: COLLECT_MS,
-      // A bug is not just logged, because the tables might then still permit what has been revoked.
+      // Rethrow a bug instead of logging it, because the tables might still permit what has been revoked.
       onError: unlessBug((error) => log.warn('policy-not-applied', messageOf(error))),
     });
   }

@@ -48,10 +48,11 @@ export function openingRules(
   const expireSoon = (key: string): string => `update @${set} { ${key} timeout ${LINGER} }`;
   const isLeaving = `iifname ${nftName(bridge)} oifname != ${nftName(bridge)}`;
   const chain = regularChain(`tsf-opening-${networkId}`, [
-    // Created with the full timeout: a saved ruleset does not load if an element expires later than its own timeout allows.
+    // Create the record with the full timeout and only then shorten it: a saved ruleset does not load if an element
+    // expires later than its own timeout allows.
     `tcp flags syn / syn,ack ${isLeaving} ${keep(FROM_CLIENT)} ${expireSoon(FROM_CLIENT)}`,
     `tcp flags syn,ack / syn,ack ${isRecorded(FROM_SERVER)} ${keep(FROM_SERVER)}`,
-    // A client that has sent its FIN may still wait for a long response.
+    // From the client, only a RST ends the record: after its FIN it may still wait for a long response.
     `tcp flags rst ${isRecorded(FROM_CLIENT)} ${expireSoon(FROM_CLIENT)}`,
     `tcp flags fin,rst ${isRecorded(FROM_SERVER)} ${expireSoon(FROM_SERVER)}`,
   ]);

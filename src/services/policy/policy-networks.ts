@@ -20,7 +20,10 @@ export interface PolicyNetwork extends NetworkWithSlice {
   readonly closures?: readonly Closure[];
 }
 
-/** The networks with a policy that this host routes. The range of any other network may belong to the host's LAN. */
+/**
+ * The networks that have a policy and that this host routes. Unrouted networks are left out, because their ranges may
+ * belong to the host's LAN.
+ */
 export function policyNetworks(catalog: Catalog): readonly PolicyNetwork[] {
   return allPolicyNetworks(catalog).filter(({ id }) => catalog.settings.policedNetworks.includes(id));
 }

@@ -1,10 +1,10 @@
 /**
- * Describes the nftables table that checks each packet between the containers of a network with a policy. The
- * hosts of both ends do that, after destination NAT, so one of them may have outdated rules. Pure.
+ * Describes the nftables table that checks each packet between the containers of a network with a policy. The hosts
+ * at both ends check it, after destination NAT, so the policy holds even if one of them has outdated rules. Pure.
  *
- * Each selector is a set of addresses, and servers with the same grants share a pair of chains. So the table
- * grows with the containers, and not with their pairs, and no change of containers replaces it: the names
- * of its chains follow from their content.
+ * Each selector is a set of addresses, and servers with the same grants share a pair of chains. So the table grows
+ * with the number of containers, not of container pairs. Chains are named after their content, so a change of
+ * containers never requires replacing the table.
  */
 
 import { createHash } from 'node:crypto';
@@ -135,7 +135,7 @@ function networkChains(network: PolicyNetwork): readonly Chain[] {
     setMark(MARKS.permitted),
     ...asRequest('ct direction original'),
     ...asReply('ct direction reply'),
-    // Hosts with access send from their gateway's address.
+    // Accept the traffic of hosts with host access, which use their gateway address on this network.
     `${isGateway('ip saddr', range)} accept`,
     `${isGateway('ip daddr', range)} accept`,
     'ip saddr . ip daddr @tsf-loops accept',
@@ -147,13 +147,13 @@ function networkChains(network: PolicyNetwork): readonly Chain[] {
     // SYN.
     ...(policy === 'enforce' ? ['drop'] : []),
   ]);
-  // Checks connections that conntrack picks up mid-stream. With a grant for all ports, a server's packet could pass as
-  // a request, so its receiver must be a permitted client too.
+  // Checks connections that conntrack picks up mid-stream. With a grant for all ports, a server's packet could pass
+  // as a request. Its receiver's packets would then pass as replies, so the receiver must be a permitted client too.
   const resumed = regularChain(`tsf-resumed-${id}`, [
     `${isGateway('ip saddr', range)} accept`,
     `${isGateway('ip daddr', range)} accept`,
     `${IS_MID_STREAM} ${recordMidStream(4)}`,
-    // Connections that were bridged before `enforce` go on at once if the sender's port can be a client's.
+    // Let connections that were bridged before `enforce` continue at once if the source port is an ephemeral port.
     `tcp sport >= ${CLIENT_PORT_MIN} accept`,
     'ip saddr vmap @tsf-replies',
     `jump tsf-from-${id}`,
@@ -169,7 +169,7 @@ function toResumed(network: PolicyNetwork): string {
 
 function serverGroups(networks: readonly PolicyNetwork[]): readonly ServerGroup[] {
   const servers = networks.flatMap((network) => {
-    // Only packets with a local end pass this host.
+    // Remote servers need only their grants to local clients, because only packets with a local end pass this host.
     const localSelectors = new Set(network.local.flatMap(selectorsOf));
     const forLocalClients = (server: ContainerIdentity): readonly Grant[] =>
       ownGrants(server).filter(({ selector }) => localSelectors.has(selector));
@@ -220,7 +220,7 @@ function setOf(selector: string): ObjectName {
 }
 
 /**
- * A hash of a text, for names in the table, which keeps users' text out of the rules. With 96 bits nobody can
+ * Hashes a text for use in a chain or set name, so that user input stays out of the rules. With 96 bits nobody can
  * choose a name that collides with another.
  */
 function idOf(text: string): string {

@@ -27,7 +27,9 @@ import type { NetworkWithSlice } from '../catalog/container-networks.ts';
 import { ATTEMPT_RECORD } from './attempt-record.ts';
 
 export interface Binding {
-  /** The interface index of the bridge's port. Podman gives the name of a deleted port to the next. */
+  /**
+   * The interface index of the bridge port. The name would not do, because Podman reuses the names of deleted ports.
+   */
   readonly port: number;
   readonly mac: Mac;
   readonly address: Ip;
@@ -35,7 +37,7 @@ export interface Binding {
 
 type Networks = readonly NetworkWithSlice[];
 
-/** The most pairs of port and address whose requests are counted. Further ones get a response at once. */
+/** The most (bridge port, address) pairs whose ARP requests are counted. Requests of further pairs are not dropped. */
 const ARP_REQUESTS_MAX = 4_096;
 const IS_EARLY_ARP_REQUEST =
   'update @tsf-arp-requests { iif . arp daddr ip limit rate 1/hour burst 2 packets }';
@@ -85,7 +87,7 @@ function bindingRules(
     intervalSet('tsf-slices', 'ipv4_addr', mergeCidrs(networks.map(({ slice }) => slice))),
   ];
   const chains = [
-    // A container that the agent does not know yet has DNS and external networks.
+    // A container that the agent does not know yet can reach only the host, DNS and external networks.
     regularChain('tsf-unbound', [
       'ether saddr @tsf-macs drop',
       'ip saddr @tsf-addresses drop',
@@ -95,7 +97,7 @@ function bindingRules(
       // retrying.
       `arp daddr ip @tsf-ranges arp daddr ip != @tsf-host ${IS_EARLY_ARP_REQUEST} drop`,
       'ip daddr @tsf-ranges ip daddr != @tsf-host drop',
-      // The host takes a frame with VLAN 0 as untagged, but the rules above would not.
+      // Drop frames tagged with VLAN 0: the host treats them as untagged, but the rules above do not match them.
       'ether type { 0x8100, 0x88a8 } @ll,112,16 & 0xfff == 0x0 drop',
     ]),
     baseChain('tsf-prerouting', BRIDGE_PREROUTING.senders, [
@@ -108,7 +110,8 @@ function bindingRules(
       'oif . ip daddr @tsf-receivers accept',
       'ether type arp accept',
       'oif @tsf-ports drop',
-      // Packets for other slices pass this hook too if the host's uplink is a bridge.
+      // Drop only packets for this host's slices: if the uplink is a bridge, packets for other hosts pass this hook
+      // too.
       `${hasMark(MARKS.sameNetwork)} ip daddr @tsf-slices drop`,
     ]),
   ];
@@ -116,8 +119,8 @@ function bindingRules(
 }
 
 /**
- * The rules that record bridged traffic in an audit. They record permitted traffic too, which the agent sorts
- * out. Without conntrack, ports tell who the client is.
+ * The rules that record bridged traffic in an audit. They record permitted traffic too, which the agent filters out.
+ * There is no conntrack here, so TCP and UDP port numbers tell which side is the client.
  */
 function auditRules(networks: Networks, match: FrameMatch): Omit<Table, 'family'> {
   const record = `goto ${ATTEMPT_RECORD.chain.name}`;
@@ -132,7 +135,7 @@ function auditRules(networks: Networks, match: FrameMatch): Omit<Table, 'family'
       `ip protocol != tcp ${record}`,
     ]),
     baseChain('tsf-forward', BRIDGE_FORWARD.neighbours, [
-      // With br_netfilter, the `ip` table has seen the packet.
+      // Skip the packets that the `ip` table has already seen and marked, as it does with br_netfilter.
       `${hasMark(MARKS.sameNetwork)} accept`,
       `${fromPortOf(networks, match)} ip saddr @tsf-audited goto tsf-bridged`,
     ]),

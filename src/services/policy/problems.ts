@@ -67,7 +67,7 @@ function bypassOf(
   const open = networks.find((network) => !hasPolicy(network));
   if (open !== undefined) return { cause: 'open-network', network: open.name };
   if (networks.length === 0 || container.isOnNetwork) return { cause: 'other-network', network: '' };
-  // A proxy's label admits everybody to its port, so it is not meant to keep anybody out.
+  // A label that admits everybody, as on a proxy, is not meant to keep anybody out, so a published port is no bypass.
   const isPublic = container.identity.allowFrom?.some((entry) => entry.startsWith(EVERYBODY));
   return container.publishesPorts && !isPublic ? { cause: 'published-port', network: '' } : null;
 }

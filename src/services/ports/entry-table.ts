@@ -22,7 +22,10 @@ export const PORTS_TABLE = 'tsflannel-ports';
 export interface Forward extends PortRange {
   /** The port on the target; null if the port keeps its number. */
   readonly targetPort: number | null;
-  /** Whether a container of this host comes first. `addresses` then take over when Docker's rule is gone, also without an agent. */
+  /**
+   * Whether a local container gets the connections. `addresses` are then a fallback, which takes over when Docker's
+   * NAT rule is gone, even if no agent runs.
+   */
   readonly isLocal: boolean;
   /** The transit addresses that get new connections, in a fixed order. */
   readonly addresses: readonly Ip[];
@@ -33,8 +36,8 @@ export interface Forward extends PortRange {
 const DEVICE = nftName(TRANSIT_DEVICE);
 
 /**
- * The table for these forwards. `bases` are this host's base addresses, at which the cluster's probes and
- * relayed packets arrive.
+ * The table for these forwards. `bases` are the base addresses of this host's subnets. UDP to them is not
+ * forwarded, because the cluster's probes and relayed packets arrive there.
  */
 export function entryTables(forwards: readonly Forward[], bases: readonly Ip[]): readonly Table[] {
   if (forwards.length === 0) return [];

@@ -12,12 +12,15 @@ import type { Ip } from '../../lib/net/ip.ts';
 import type { System } from '../../linux/system.ts';
 
 const POLL_MS = 5_000;
-/** The pause while a target does not respond, or a socket is new. */
+/** The polling interval while a target does not respond, or a new socket does not count yet. */
 const RECHECK_MS = 1_000;
-/** Long enough for a SYN to be repeated. */
+/** The timeout of a probe: long enough for a SYN to be retransmitted. */
 const PROBE_MS = 2_500;
 
-/** How long a program keeps its port without listening, so that its restart sends no client to another host. */
+/**
+ * How long a port still counts as used after its program has stopped listening, so that clients are not forwarded to
+ * another host while the program restarts.
+ */
 const KEPT_MS = 30_000;
 
 interface ObservedSocket {
@@ -54,8 +57,8 @@ export class EntryWatch implements AsyncDisposable {
   }
 
   /**
-   * Sets what to watch. Reads the sockets of new ports at once, so that a host that joins does not lose its
-   * own ports for a moment.
+   * Sets what to watch. If the ports have changed, listening sockets count at once, so that a joining host does not
+   * briefly forward a port that one of its own programs uses.
    */
   watch(watched: Watched): void {
     const before = this.#watched;
@@ -83,7 +86,8 @@ export class EntryWatch implements AsyncDisposable {
     if (signal.aborted) return;
     const before = [this.sockets, this.unresponsive];
     this.unresponsive = new Set(addresses.filter((_, index) => states[index] === 'filtered'));
-    // docker-proxy listens before Docker reports its container, and a UDP client's socket looks like a server's.
+    // Count a new socket only after a delay, because it may not be a server on this host: docker-proxy listens before
+    // Docker reports its container, and a UDP client's socket looks like a server's.
     this.#readSockets(POLL_MS);
     if (!isDeepStrictEqual([this.sockets, this.unresponsive], before)) this.#onChange();
     const isSettled = this.unresponsive.size === 0 && this.sockets.length === this.#observedSockets.size;

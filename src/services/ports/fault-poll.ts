@@ -1,6 +1,6 @@
 /**
- * Queries the target hosts of forwarded ports for why they are not ready. What they announce has only a state and no
- * cause, so that every release can read it.
+ * Polls the target hosts of forwarded ports for the reason why a target is not ready. Their announcements carry only
+ * a state and no cause, so that every release can read them.
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
@@ -12,8 +12,8 @@ import { mayHaveFault, type Target, type TargetFault, type TargetFaults } from '
  */
 const POLL_MS = 5_000;
 /**
- * The pause for each entry host. With many of them it grows, so that a target host gets at most five queries
- * a second from them all.
+ * With many entry hosts, the pause between polls is this long per entry host, so that a target host gets at most
+ * five queries a second in total.
  */
 const POLL_MS_PER_ENTRY = 200;
 

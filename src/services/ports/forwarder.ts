@@ -90,7 +90,7 @@ export class Forwarder implements Feature {
     this.#faultPoll = new FaultPoll(options.queryFaults, () => this.#writer.wake(), onError);
   }
 
-  /** The ports of which this host is an entry, and then those of which it is only a target. */
+  /** The status of each port for which this host is an entry host, then of each for which it is only a target. */
   get statuses(): readonly PortStatus[] {
     const { current: strict } = this.#options.firewalld;
     const ofEntry =
@@ -148,7 +148,10 @@ export class Forwarder implements Feature {
     if (!wasIdle || catalog.settings.ports !== undefined) this.#writer.wake();
   }
 
-  /** Follows a change of the transit tunnel or of other programs' NAT, which the catalog does not show. */
+  /**
+   * Updates the table after a change of the transit tunnel or of other programs' NAT, which the catalog does not
+   * show.
+   */
   followHost(): void {
     if (this.#catalog?.settings.ports !== undefined) this.#writer.wake();
   }

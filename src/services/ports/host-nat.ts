@@ -12,7 +12,7 @@ import { type NatPort, natPorts } from './nat-ports.ts';
 export interface HostNat {
   /** The ports that NAT rules pass on for external clients. */
   readonly ports: readonly NatPort[];
-  /** The published ports that do not lead forwarded connections to their container. */
+  /** The published ports for which the rules do not deliver a forwarded connection to the container. */
   readonly undelivered: readonly PortRange[];
 }
 
@@ -34,8 +34,8 @@ export interface NatNetwork {
 }
 
 /**
- * What a ruleset means for forwarded ports. `published` are the ports of containers that ran before the rules
- * were read.
+ * Finds the ports that a ruleset translates for external clients, and the published ports that it fails to deliver.
+ * `published` are the ports of containers that were running before the rules were read.
  */
 export function hostNat(
   ruleset: Ruleset,
@@ -79,9 +79,9 @@ function forAnyClient(
 }
 
 /**
- * Whether a forwarded connection to this port would end at the FORWARD policy DROP. `iptables -F` leaves
- * Docker's NAT and its policy DROP, but not the rule that accepts a published port. Other drops may be meant
- * for some clients only.
+ * Whether a forwarded connection to this port would end at the FORWARD policy DROP. `iptables -F` leaves Docker's NAT
+ * and its policy DROP, but not the rule that accepts a published port. Drops by a rule do not count, because they may
+ * be meant for some clients only.
  */
 function meetsDropPolicy(
   iptables: Ruleset['iptables'],
@@ -102,7 +102,7 @@ function meetsDropPolicy(
     });
     return verdict === 'drop' && rule?.endsWith('-P FORWARD DROP') === true;
   };
-  // The range of a LAN or a VPN may include that of the bridge.
+  // Try each interface whose subnet contains the container, because a LAN's or VPN's range may include the bridge's.
   const links = own.filter(({ ip, prefixLength }) => cidrContains(cidrOf(ip, prefixLength), to.ip));
   return links.length === 0 ? isDropped(null) : links.every(({ iface }) => isDropped(iface));
 }

@@ -46,7 +46,7 @@ export function admitsAnyClient({ field, values, isNegated }: Condition, address
   return true;
 }
 
-/** Whether a condition holds for external clients in general. */
+/** Whether a rule's condition holds for external clients in general, and not just for some of them. */
 export function admitsExternalClients(
   { field, values, isNegated }: Condition,
   { ifaces, addresses }: Exposure,
@@ -57,7 +57,7 @@ export function admitsExternalClients(
     case 'in':
       return ifaces.some((iface) => holds((name) => namesInterface(name, iface)));
     case 'dst':
-      // A rule that spares any address of this host is meant for traffic that passes through.
+      // A rule that excludes any address of this host is meant for forwarded traffic, so it does not count.
       return holds((value) => includesAddress(value, addresses));
     case 'src':
     case 'sender':

@@ -22,9 +22,9 @@ import { admitsAnyClient, admitsExternalClients, type Exposure } from './nat-cli
 export interface NatPort extends PortRange {
   /** Whether Docker or Podman has written the rule. */
   readonly isPublished: boolean;
-  /** Whether external clients meet the rule, and not only those of a LAN or of some sources. */
+  /** Whether the rule applies to external clients in general, and not only to a LAN or to certain sources. */
   readonly isExternal: boolean;
-  /** Where the first port leads; null unless the rule names one address. */
+  /** The NAT target of the range's first port; null unless the rule names a single address. */
   readonly to: { readonly ip: Ip; readonly port: number } | null;
 }
 
@@ -36,8 +36,8 @@ const ALL_PORTS = PORT_PROTOCOLS.map((protocol): PortRange => ({ protocol, first
 const OF_RUNTIME = /^(nat (DOCKER$|NETAVARK-)|docker-bridges |netavark )/;
 
 /**
- * The ports that a ruleset's destination NAT passes on; null if the rules are too many. `addresses` are this
- * host's, without those of loopback.
+ * The ports that a ruleset forwards by destination NAT; null if there are too many rules to search. `addresses` are
+ * this host's addresses, except loopback.
  */
 export function natPorts(
   ruleset: Ruleset,
@@ -77,8 +77,8 @@ export function natPorts(
 }
 
 /**
- * A rule's action. A jump to the chains of a Kubernetes Service counts as destination NAT: they all end in
- * that, and may not have been read.
+ * A rule's action. A jump to a chain of a Kubernetes Service counts as destination NAT, because those chains all end in
+ * destination NAT and may not have been read.
  */
 function actionOf({ action }: ForeignRule): Action {
   return 'chain' in action && leadsToEndpoints(action.chain) ? dnatTo('') : action;
@@ -86,10 +86,10 @@ function actionOf({ action }: ForeignRule): Action {
 
 function preroutingChains({ iptables, nftables }: Ruleset): readonly BaseChain[] {
   const tables = iptables.flatMap((variant) => variant.get('nat') ?? []);
-  // The usual iptables-save repeats one of the two variants.
+  // Drop duplicates: plain iptables-save prints the same tables as either the nft or the legacy variant.
   const distinct = new Map(tables.map((nat) => [JSON.stringify([...nat]), nat]));
   const ofIptables = [...distinct.values()].map((nat) => iptablesBase('nat', nat, 'PREROUTING'));
-  // iptables-save leaves out a table that has native rules.
+  // iptables-save omits a table that has native nftables rules. Use nft's listing of the chain in that case.
   const isSaved = tables.some((nat) => rulesOf(nat, 'PREROUTING').length > 0);
   const unsaved = nftables.filter((chain) => !(isSaved && isOfIptables(chain)));
   return [...ofIptables, ...nftBases(unsaved, 'prerouting', 4)];

@@ -17,8 +17,8 @@ import { type HostNat, hostNat, type NatNetwork, NO_NAT } from './host-nat.ts';
 import { exposureOf } from './nat-clients.ts';
 
 /**
- * The pause after a read is this many times as long as it took, so short reads use at most a tenth of the time. `CpuBudget` would miss
- * the up to four programs that a read starts.
+ * The pause after a read, as a multiple of the read's duration, so that short reads use at most a tenth of the
+ * time. `CpuBudget` is not used, because it would not count the up to four child processes of a read.
  */
 const PAUSE_FACTOR = 9;
 /** The longest pause, so that a conflict is noticed by then however long a read takes. */
@@ -74,8 +74,8 @@ export class NatWatch implements Feature {
   readonly #reader: Worker;
   readonly #unsubscribes: readonly (() => void)[];
   /**
-   * The ports that containers publish, and that are forwarded to this host. Null while the host is neither an
-   * entry nor a target.
+   * The published ports of local containers to which forwarded ports lead. Null while the host is neither an entry
+   * host nor a target host.
    */
   #published: readonly PortRange[] | null = null;
   /** What `current` was read from: the fingerprint of the rules, and `#published`. Null before the first read. */
@@ -167,7 +167,7 @@ export class NatWatch implements Feature {
     this.#mayNetworkDiffer = false;
     try {
       const network = published && (await readNetwork(this.#options.kernel));
-      // Most events only renew an address.
+      // Skip reading the rules if nothing has changed. Most kernel events only renew an address.
       if (isDeepStrictEqual([inputs, network], [this.#inputs, this.#network])) return this.current;
       const nat = published && network ? await readRules(this.#tables, network, published) : NO_NAT;
       this.#inputs = inputs;

@@ -24,9 +24,9 @@ export interface PortPlan {
   readonly port: ForwardedPort;
   readonly targets: readonly Target[];
   readonly active: readonly Target[];
-  /** The transit addresses of the targets that can go on with the flows that they have. */
+  /** The transit addresses of the targets that keep their existing flows. */
   readonly continuing: readonly Ip[];
-  /** The host's own uses of the port that stay as they are, and those that lose their clients. */
+  /** The host's own uses of the port that win over the forward. The uses in `overridden` lose their clients to it. */
   readonly kept: readonly PortUse[];
   readonly overridden: readonly PortUse[];
   /** One forward for each part of the port range that is not in `kept`. */

@@ -1,4 +1,4 @@
-/** What uses ports on this host, and would lose its clients to a forwarded port. Pure. */
+/** Finds the existing uses of this host's ports, whose traffic a forwarded port would take over. Pure. */
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { type PortRange, rangesOverlap, rangeText, singlePort } from '../../config/ports.ts';
 import { transitVxlan } from '../../dataplane/transit/addressing.ts';
@@ -54,8 +54,8 @@ function covers(outer: PortRange, inner: PortRange): boolean {
 }
 
 /**
- * The uses that clash with a forwarded range. On a target, a container that publishes the port is no clash:
- * the port leads to it.
+ * The uses that clash with a forwarded range. On a target host, a container that publishes the port is no clash,
+ * because the port is forwarded to that container.
  */
 export function clashesWith(
   range: PortRange,

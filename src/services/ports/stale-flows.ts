@@ -1,4 +1,7 @@
-/** Finds the conntrack entries that contradict the forwarded ports. Without its entry, a flow's next packet chooses again. Pure. */
+/**
+ * Finds the conntrack entries that contradict the forwarded ports. Deleting such an entry lets the current rules choose
+ * a target for the flow's next packet. Pure.
+ */
 import type { PortRange } from '../../config/ports.ts';
 import { TRANSIT_RANGE } from '../../dataplane/transit/addressing.ts';
 import type { TransitPeer } from '../../dataplane/transit/layout.ts';
@@ -51,7 +54,7 @@ export function isStale(flow: Flow, rules: FlowRules, entryAddresses: ReadonlySe
   const forward = rules.forwards.find((range) => leadsTo(original, range));
   if (forward === undefined) return usesTransit(flow);
   const isUdp = forward.protocol === 'udp';
-  // A client that was sending before the port was added would keep its entry without NAT for ever.
+  // A UDP flow that began before the port was forwarded is stale: it would keep its entry without NAT for ever.
   if (!usesTransit(flow)) return isUdp && !forward.isLocal && entryAddresses.has(reply.src);
   if (!forward.permitted.includes(reply.src)) return true;
   if (reply.srcPort !== (forward.targetPort ?? original.dstPort)) return true;

@@ -15,7 +15,7 @@ import { ANNOUNCED_STATE } from '../catalog/local/published-ports.ts';
 export interface Target {
   readonly host: CatalogHost;
   readonly state: TargetState;
-  /** What the host itself says of that state, once it has been queried. */
+  /** The cause of `state` as the target host reports it, once that host has been queried. */
   readonly fault?: TargetFault;
 }
 
@@ -56,7 +56,7 @@ export function isServing({ state }: Pick<Target, 'state'>): boolean {
   return state === 'ready' || state === 'partial';
 }
 
-/** Whether the host's own agent can tell more about the state. */
+/** Whether the target host's agent may be able to report a fault that explains the target's state. */
 export function mayHaveFault({ state, fault }: Target): boolean {
   return fault !== undefined || ['one-address', 'stopping', 'unhealthy', 'unpublished'].includes(state);
 }
@@ -83,9 +83,7 @@ const PREFERENCES: readonly ((target: Target) => boolean)[] = [
   ({ state }) => state === 'unreachable',
 ];
 
-/**
- * The targets that get new connections. An entry host that is among the best targets serves the port alone.
- */
+/** The targets that get new connections: the best group, or only this host if it is in that group. */
 export function activeTargets(targets: readonly Target[]): readonly Target[] {
   const best =
     PREFERENCES.map((isPreferred) => targets.filter(isPreferred)).find(({ length }) => length > 0) ?? [];

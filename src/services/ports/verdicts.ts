@@ -55,8 +55,8 @@ export function entryStatus(plan: PortPlan, tunnelPort: number): PortStatus {
 }
 
 /**
- * The status, changed to `unserved` if the entry host's firewalld rejects the port. `status` has a separate
- * problem for that firewalld.
+ * The port's status, changed to `unserved` if the entry host's firewalld rejects the port. `tsflannel status` reports
+ * that firewalld as a separate problem.
  */
 export function withRejected(
   status: PortStatus,
@@ -197,7 +197,10 @@ function explainOtherProtocol(port: ForwardedPort, { container }: TargetFault, h
   };
 }
 
-/** Explains a target's fault; null if its state says as much. `container` begins a sentence. */
+/**
+ * Explains a target's fault; null if the target's state already explains it. `container` is the text that begins the
+ * sentence.
+ */
 function explainFault(fault: TargetFault, container: string, host: string): Explanation | null {
   const cli = fault.runtime.toLowerCase();
   const inspect = `Run "${cli} inspect --format '{{json .Config.Healthcheck}} {{json .State.Health}}' ${fault.container}" on ${host} to see the check and its results.`;
@@ -214,7 +217,7 @@ function explainFault(fault: TargetFault, container: string, host: string): Expl
         fault.runtime === 'Podman'
           ? `Run "podman network reload --all" on ${host}.`
           : `Restart Docker on ${host}: "systemctl restart docker". It must not be rootless, nor have "iptables": false.`;
-      // Podman, and Docker with nftables, write no rule that passes iptables' policy.
+      // Podman, and Docker with nftables, add no iptables accept rule, so a FORWARD policy of DROP still applies.
       const accept = `If the port stays closed under iptables' FORWARD policy DROP, as with ufw, accept what comes in on ${TRANSIT_DEVICE} there.`;
       return {
         reason: `${container} gets no forwarded connections, because ${fault.runtime}'s firewall rules for the port are missing, as after a flush.`,

@@ -17,8 +17,8 @@ const CHECK_MS = 5_000;
 export const RESTART_MS = 14_000;
 
 /**
- * Calls `onChange` with the hosts that have containers or are target hosts, and whose agent has been missing
- * for longer than a restart takes.
+ * Calls `onChange` with the hosts whose agent has been missing for longer than a restart takes. Watches only the hosts
+ * that have containers or are the target of a forwarded port.
  */
 export function watchAgents(
   replica: () => WatchingReplica | null,

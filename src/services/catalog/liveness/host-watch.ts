@@ -30,9 +30,7 @@ export interface HostWatchOptions {
   readonly onError: (error: unknown) => void;
 }
 
-/**
- * The wait before a host's first query. Nearly all hosts have replied to a probe by then, and need no query.
- */
+/** The delay before a host is first queried. Nearly all hosts have replied to a probe by then, and need no query. */
 const FIRST_QUERY_MS = 500;
 const QUERIES_AT_ONCE = 16;
 /** The pause before a host is queried again, for each hundred hosts of the cluster. */
@@ -67,7 +65,10 @@ export class HostWatch implements AsyncDisposable {
     this.#timer = new Worker({ run: async () => onChange(), onError });
   }
 
-  /** The hosts that were `isOutdated` at the last `read`; the same set while nothing changes. */
+  /**
+   * The lost hosts whose containers must not be used even as a last resort (`isOutdated`), as of the last `read`. The
+   * same set while nothing changes.
+   */
   get outdated(): ReadonlySet<NodeId> {
     return this.#outdated;
   }

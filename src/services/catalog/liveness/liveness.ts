@@ -6,9 +6,9 @@ import type { NodeId } from '../../../cluster/state/members/node-id.ts';
  *
  * - `up`: a path to the host works.
  * - `unverified`: no probe has had a reply, but its agent has responded. A firewall may drop the probes.
- * - `agent-gone`: a path works, but nobody would announce that its containers have changed addresses.
+ * - `agent-gone`: a path works, but the host has no agent to announce changes of its containers' addresses.
  * - `unknown`: this agent has just started, or the host has just joined.
- * - `lost`: nothing shows that the host runs, or it is back with a list that may be from before a reboot.
+ * - `lost`: nothing shows that the host runs, or it is back but its container list may predate a reboot.
  */
 export type Liveness = 'up' | 'unverified' | 'agent-gone' | 'unknown' | 'lost';
 
@@ -31,9 +31,9 @@ export interface HostEvidence {
 
 /** How long a host that has returned still counts as lost, unless its current container list arrives. */
 const RETURN_MS = {
-  /** The list is due, unless the agent is too old to send one. */
+  /** The agent has responded, so its list should arrive, unless its version is too old to send lists. */
   agentRuns: 30_000,
-  /** The agent ran when the host was lost, and a busy one takes seconds to connect again. */
+  /** The agent was running when the host was lost. A busy agent takes seconds to reconnect. */
   agentRan: 10_000,
   noAgent: 2_000,
 } as const;

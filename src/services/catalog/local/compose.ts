@@ -48,7 +48,10 @@ export function isOneOff(labels: EngineContainer['labels']): boolean {
   return labels[COMPOSE_ONE_OFF]?.toLowerCase() === 'true' || isInitContainer(labels);
 }
 
-/** A project's name as a DNS label. Other names are shortened, and get a hash that keeps them apart. */
+/**
+ * A project's name as a DNS label. A name that is not a valid label is sanitised and truncated, and gets a hash
+ * suffix that keeps it unique.
+ */
 export function projectLabel(project: string): string {
   const name = project.toLowerCase();
   if (LABEL.test(name)) return name;
@@ -57,10 +60,10 @@ export function projectLabel(project: string): string {
 }
 
 /**
- * A container's Compose project; null if it has none, and undefined if that is unknown. Hosts share projects
- * only from feature level 7 on. Until then the project is guessed from the name that Compose gives a
- * container, PROJECT-SERVICE-NUMBER. That is good enough to keep a project with its own containers, but not
- * to call a name ambiguous.
+ * A container's Compose project; null if it has none, and undefined if that is unknown. Hosts announce their
+ * containers' projects only from feature level 7 on. Until then the project is guessed from the name that Compose
+ * gives a container, PROJECT-SERVICE-NUMBER. The guess is good enough to resolve a project's names to its own
+ * containers, but not to report a name as ambiguous.
  */
 export function projectOfContainer(container: NamedContainer): string | null | undefined {
   if (container.project !== undefined) return container.project;

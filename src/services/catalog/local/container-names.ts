@@ -58,7 +58,8 @@ function attachmentTo(
   service: readonly string[],
 ): Attachment {
   const { name, details, endpoints } = container;
-  // Compose makes the service an alias on its own networks. A network that was connected later lacks it.
+  // Compose adds the service name as an alias on its own networks, but not on one that is connected later. So the
+  // name is implied only if no endpoint has it as an alias.
   const impliedService = service.filter((each) => !endpoints.some(({ aliases }) => aliases.includes(each)));
   const names = [name, ...impliedService, ...aliasesOf(endpoint, container)];
   const serviceAlias = service.filter((each) => names.includes(each));

@@ -7,7 +7,7 @@ import type { EngineNetwork } from '../../../runtime/engine/engine.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from '../../../runtime/names.ts';
 import type { NetworkWithSlice } from '../container-networks.ts';
 
-/** Docker's networks without its embedded DNS server. */
+/** The Docker networks on which the embedded DNS server is not available. */
 const PLAIN_NETWORKS: readonly string[] = [DEFAULT_BRIDGE, 'host', 'none'];
 
 export interface EndpointKinds {
@@ -18,7 +18,7 @@ export interface EndpointKinds {
   readonly namedNetworkOf: (endpoint: EngineEndpoint) => NetworkWithSlice | undefined;
 }
 
-/** Builds the tests for endpoints. `subnets` are this host's parts of the shared network. */
+/** Returns the predicates that classify endpoints. `subnets` are this host's subnets of the shared network. */
 export function endpointKinds(
   networks: readonly Pick<EngineNetwork, 'id' | 'name' | 'subnets' | 'device'>[],
   subnets: readonly Cidr[],
@@ -35,7 +35,7 @@ export function endpointKinds(
   const namedByName = new Map(networks.map(({ name, device }) => [name, namedByBridge.get(device ?? '')]));
   return {
     isInSubnets,
-    // A stopped container has no address to tell by.
+    // A stopped container has no address, so use the name of its network instead.
     isShared: (endpoint) =>
       endpoint.addresses.length === 0
         ? sharedNames.has(nameOf(endpoint))

@@ -16,8 +16,8 @@ type ForeignNetwork = Pick<EngineNetwork, 'id' | 'name' | 'device' | 'subnets'>;
 type NamesByNetwork = ReadonlyMap<string, ReadonlyMap<string, readonly Ip[]>>;
 
 /**
- * Adds `foreign` to those of the `local` containers that are on one of the `foreign` networks. `containers`
- * are the same containers as the runtime describes them.
+ * Sets the field `foreign` of each `local` container that is on a foreign network. `containers` are the same
+ * containers as the runtime describes them.
  */
 export function withForeignNetworks(
   local: readonly LocalContainer[],
@@ -45,9 +45,9 @@ export function withForeignNetworks(
 }
 
 /**
- * The source ranges on a foreign network whose queries are intercepted. That is the whole subnet if Docker
- * has named the bridge, because a container may send its first query before the agent knows its address. Any
- * other bridge may have machines of the LAN on it.
+ * The source ranges on a foreign network whose queries are intercepted. If the bridge has Docker's generated name,
+ * that is the whole subnet, because a container may send its first query before the agent knows its address. Any
+ * other bridge may have machines of the LAN on it, so only the container's own addresses are used.
  */
 function sourcesOf({ addresses }: EngineEndpoint, network: ForeignNetwork | undefined): readonly Cidr[] {
   const hasOwnBridge = network !== undefined && network.device === `br-${network.id.slice(0, 12)}`;

@@ -32,7 +32,7 @@ interface RuntimeView {
   readonly containers: readonly EngineContainer[];
 }
 
-/** How often the bridges are checked for containers while Docker is down. Docker takes longer to restart. */
+/** How often the bridges are checked for containers while Docker is down. This is shorter than a restart of Docker. */
 const DEPARTURE_MS = 200;
 
 export class HostContainers implements AsyncDisposable {
@@ -56,7 +56,7 @@ export class HostContainers implements AsyncDisposable {
   update(settings: CatalogSettings): void {
     const { engine, hasAnnounced } = this.#options;
     if (this.#isWithdrawn) return;
-    // Forwarded ports need the details of more containers.
+    // Read the engine again when the first port is forwarded, because more containers have to be inspected then.
     if (settings.ports !== undefined && this.#settings?.ports === undefined) void engine.refresh();
     this.#settings = settings;
     if (engine.state !== null) {
@@ -112,7 +112,7 @@ export class HostContainers implements AsyncDisposable {
     const bridges = [NETWORK_DEVICE, ...named.map(bridgeOf)];
     const carriesQueries = (network: EngineNetwork): boolean => {
       if (runtime.hasDnsOnBridges) return network.name !== runtime.defaultNetwork;
-      // The agent passes some queries on, which would open a way out of an internal network.
+      // Exclude internal networks: the agent forwards some DNS queries, which would open a way out of them.
       return network.device !== null && !network.internal && !isOnLease(network, settings.subnets);
     };
     const foreign = networks.filter((each) => !bridges.includes(each.device ?? '') && carriesQueries(each));

@@ -56,8 +56,8 @@ function faultOf(entries: readonly string[], project: string | null): AllowFromF
 }
 
 /**
- * The identities to announce, within `roomBytes`. If room is short, addresses that are in `before` keep their
- * place.
+ * The identities to announce, at most `roomBytes` in size. If not all fit, those whose address is in `before` take
+ * precedence.
  */
 export function localIdentities(
   containers: readonly LocalContainer[],
@@ -68,7 +68,8 @@ export function localIdentities(
   const ids = new Set(networks.filter(hasPolicy).map(({ id }) => id));
   if (ids.size === 0) return NONE;
   const attached = containers.flatMap(recordsOf).filter(({ network }) => ids.has(network));
-  // Until it has been inspected, a container of a Podman pod claims the pod's address too.
+  // Until it has been inspected, a container of a Podman pod claims the pod's address too. So of several claims to
+  // one address, prefer the one with a known pid.
   const claims = [...groupBy(attached, ({ record }) => record.address).values()];
   const all = inAddressOrder(claims.map((same) => (same.find(({ pid }) => pid > 0) ?? same[0]).record));
   if (sizeOf(all) <= roomBytes) return all;

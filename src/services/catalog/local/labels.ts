@@ -19,11 +19,11 @@ export interface LabelSettings {
   readonly service: string | null;
   /** Whether its service is meant to have replicas in other Compose projects too. */
   readonly sharesService: boolean;
-  /** Whether the clients on its host should use the replicas there. */
+  /** Whether clients on the container's host should prefer that host's replicas of the service. */
   readonly prefersLocal: boolean;
   /** Whether each host is meant to have its own volumes for this Compose service. */
   readonly hasVolumesPerHost: boolean;
-  /** Who may reach it, as the user wrote it; null without that label. */
+  /** Who may reach the container, as the user wrote it; null without the allow-from label. */
   readonly allowFrom: string | null;
 }
 
@@ -44,8 +44,8 @@ const BOOLEAN: ValueRule = {
   expected: 'true or false',
 };
 /**
- * The rule for each label's value. Null for the labels whose values are checked elsewhere, and get a problem
- * of their own.
+ * The rule for each label's value. Null for a label whose value is checked elsewhere, and reported as a separate
+ * problem if invalid.
  */
 const VALUE_RULES: ReadonlyMap<string, ValueRule | null> = new Map([
   [DNS_LABEL, BOOLEAN],
@@ -61,7 +61,7 @@ const PREFIX = 'io.tsflannel.';
 const MISTAKES_MAX = 8;
 
 export function parseLabels(labels: EngineContainer['labels']): LabelSettings {
-  // `--label-file` keeps the spaces at the end of a line.
+  // Trim the values, because `--label-file` keeps the spaces at the end of a line.
   const read = (key: string): string => labels[key]?.trim() ?? '';
   return {
     isPublished: !FALSE.test(read(DNS_LABEL)),
@@ -82,14 +82,14 @@ export function labelMistakes(labels: EngineContainer['labels']): readonly Label
 function mistakeIn(key: string, value: string): LabelMistake | null {
   const rule = VALUE_RULES.get(key);
   if (rule === undefined) return misspelledKey(key);
-  // An empty value is the only way to unset a label of the image.
+  // Accept an empty value, because it is the only way to unset a label of the image.
   if (rule === null || value === '' || rule.accepts(value)) return null;
   return { kind: 'value', key, value, expected: rule.expected };
 }
 
 function misspelledKey(key: string): LabelMistake | null {
   if (key.startsWith('com.docker.')) return null;
-  // A mix of Compose's two notations for labels puts the value into the key.
+  // Ignore everything from `:` or `=` on: mixing Compose's list and map notations puts the value into the key.
   const words = key.replace(/[:=].*/s, '').split(/[._/-]/);
   const ownerAt = words.slice(0, 2).findIndex((word) => closestWord(word, ['tsflannel']) !== undefined);
   if (ownerAt < 0) return null;

@@ -90,7 +90,7 @@ export interface LocalContainer extends Client {
    * The value of its label `io.tsflannel.service`; null without one, and for a one-off container.
    */
   readonly serviceLabel: string | null;
-  /** The service of which it is a replica on its named networks; null unless that label can work. */
+  /** The service of which it is a replica on its named networks; null unless `serviceLabel` is set and usable. */
   readonly service: string | null;
   /** Whether a label says that other Compose projects may have replicas of that service. */
   readonly sharesService: boolean;
@@ -98,8 +98,8 @@ export interface LocalContainer extends Client {
   readonly prefersLocal: boolean;
   readonly labelMistakes: readonly LabelMistake[];
   /**
-   * Its Compose service, and the volumes and directories of its project that it can write to. Null without any, and if a
-   * label says that each host should have its own.
+   * Its Compose service, and the volumes and directories of its project that it can write to. Null if it has no service
+   * or no such mounts, or if a label says that each host should have its own volumes.
    */
   readonly data: { readonly service: string; readonly mounts: readonly string[] } | null;
   /** Its identity for a network's policy. */
@@ -120,7 +120,10 @@ export interface LocalContainer extends Client {
   readonly foreign?: {
     /** Its addresses on foreign networks. */
     readonly addresses: readonly Ip[];
-    /** The ranges there whose queries are intercepted; none unless it is also on a network of the cluster. */
+    /**
+     * The address ranges on those networks whose DNS queries are intercepted; empty unless the container is also on a
+     * network of the cluster.
+     */
     readonly sources: readonly Cidr[];
     /** With Podman, for each of those networks, the addresses of its containers by name. */
     readonly neighbours: readonly ReadonlyMap<string, readonly Ip[]>[];

@@ -27,7 +27,7 @@ export function localContainers(
   return describer(endpointKinds(networks, subnets, namedNetworks))(containers);
 }
 
-/** Returns a function that describes a container again only after it has changed. */
+/** Returns a function that converts containers to local containers, and caches the results for unchanged ones. */
 export function describer(kinds: EndpointKinds): Describer {
   const describeAlone = cached((container: EngineContainer) => describe(container, container, kinds));
   return (containers) => {
@@ -84,7 +84,7 @@ function describe(container: EngineContainer, owner: EngineContainer, kinds: End
   };
 }
 
-/** The container without the names and addresses that belong to another. */
+/** The container without the names and addresses that belong to its pod or, for an init container, to its service. */
 function withOwnNames(container: EngineContainer, owner: EngineContainer): EngineContainer {
   const { details, labels } = container;
   // The addresses and aliases are the pod's.
@@ -98,7 +98,7 @@ function withOwnNames(container: EngineContainer, owner: EngineContainer): Engin
     return { ...container, endpoints };
   }
   if (!isInitContainer(labels)) return container;
-  // Compose gives an init container the aliases and host name of its service, for which it does not stand in.
+  // Compose gives an init container the aliases and host name of its service. Drop them: it is not that service.
   const endpoints = container.endpoints.map((each) => ({ ...each, aliases: [] }));
   return { ...container, endpoints, details: details && { ...details, hostname: '' } };
 }
@@ -141,7 +141,10 @@ function listingOf(container: EngineContainer, owner: EngineContainer, kinds: En
   };
 }
 
-/** The service that a label names; null if invalid, or if it is a name of the container other than its Compose service. */
+/**
+ * The service name in a label. Null if the name is invalid, if the container is on no named network, or if it already
+ * has that name there, other than as its Compose service.
+ */
 function usableService(
   label: string | null,
   compose: Compose,

@@ -1,6 +1,6 @@
 /**
- * Remembers which names are owned by which Compose project or named network, so that a name does not go to
- * another one while its own container is stopped, removed or on a lost host. Reads no clock and does no I/O.
+ * Remembers which Compose project or named network owns each name, so that the name does not pass to another owner
+ * while its container is stopped, removed or on a lost host. Reads no clock and does no I/O.
  */
 
 import type { HostNames } from '../../../cluster/state/containers/host-list.ts';
@@ -19,8 +19,8 @@ import { isOwnable, projectOfContainer } from './compose.ts';
 import type { LocalContainer } from './local-container.ts';
 
 /**
- * How many owned names a host remembers of projects that have no container on it any more, and of removed
- * containers on named networks.
+ * The most former names that a host remembers. The limit applies separately to the names of projects that have no
+ * container on the host any more, and to the names of removed containers on named networks.
  */
 const FORMER_OWNED_NAMES_MAX = 128;
 /** The most owned names of a host that may be on named networks. */
@@ -49,8 +49,8 @@ export function ownedNamesOf(
 }
 
 /**
- * The names that this host's containers have on named networks, running or stopped, and the last ones that
- * they had.
+ * The names that this host's running or stopped containers have on named networks, and the most recent names of its
+ * removed containers.
  */
 function networkOwnedNames(
   before: readonly OwnedNameKey[],

@@ -34,7 +34,7 @@ function withMembers(pod: LocalContainer, members: readonly LocalContainer[]): L
     const added = members
       .flatMap(({ attachments }) => attachments)
       .filter(({ network }) => network === attachment.network);
-    // A container's name would hide the service's address.
+    // Leave out a name that equals the service's, because the name would hide the service's address.
     const names = added.flatMap((each) => each.names).filter((name) => name !== service);
     const aliases = added.flatMap((each) => each.aliases);
     return {

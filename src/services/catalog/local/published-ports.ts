@@ -21,9 +21,12 @@ export interface TargetFacts {
   readonly nodeId: NodeId;
   readonly ports: readonly ForwardedPort[];
   readonly local: readonly LocalContainer[];
-  /** The published ports that the firewall does not lead to their container. */
+  /** The published ports that the firewall does not forward to their container. */
   readonly undelivered: readonly PortRange[];
-  /** The ports that have rules of a runtime which is not running. With live-restore, their containers run on. */
+  /**
+   * The ports that still have NAT rules while the container runtime is down. With live-restore, their containers keep
+   * running.
+   */
   readonly unattended?: readonly PortRange[];
 }
 

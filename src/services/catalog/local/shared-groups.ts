@@ -31,7 +31,10 @@ export interface Sharing {
   readonly groups: readonly LabelGroup[];
   /** The running containers that proxies do not see, although a user would expect it. */
   readonly leftOut: readonly Omission[];
-  /** The room in the log for which this choice was made. */
+  /**
+   * The size limit for which `groups` were chosen: the bytes of JSON that this host's groups may take in the Raft
+   * log.
+   */
   readonly roomBytes: number;
 }
 
@@ -39,7 +42,7 @@ export interface Sharing {
 interface Entry {
   readonly common: Omit<LabelGroup, 'containers'>;
   readonly container: SharedContainer;
-  /** What it adds to the list's JSON as the first of its group, and as a further one. */
+  /** The bytes that the entry adds to the list's JSON if it starts a new group, and if it joins an existing group. */
   readonly firstBytes: number;
   readonly furtherBytes: number;
 }
@@ -67,7 +70,7 @@ export function chooseShared(
   const list = new GroupList(roomBytes);
   const leftOut: Omission[] = [];
   const entriesOf = entriesOn(networks);
-  // Docker lists the newest first. A new container must not take the room of an older one.
+  // Start with the oldest container (Docker lists the newest first), so that a new one cannot displace an older one.
   for (const container of local.toReversed()) {
     for (const entry of entriesOf(container)) {
       const cause = typeof entry === 'string' ? entry : list.add(entry, container.listing.isSidecar);
@@ -102,7 +105,10 @@ class GroupList {
   }
 }
 
-/** A container's entries, or why it lacks one. */
+/**
+ * A container's entry for each of these networks that it is on, or in place of an entry the reason why it is left
+ * out.
+ */
 const entriesOn = cached((networks: readonly SharingNetwork[]) =>
   cached((local: LocalContainer): readonly (Entry | Cause)[] => {
     if (!local.listing.isServing || local.listing.isTask) return [];

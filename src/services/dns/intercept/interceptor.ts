@@ -55,8 +55,8 @@ export interface Query extends Datagram {
   /** The interface that link-local addresses in the query belong to. */
   readonly interfaceIndex: number;
   /**
-   * The ids of the possible senders. attribution.ts sets them only once, because while a query is held,
-   * another container may send one with the same id.
+   * The ids of the containers that may have sent the query. attribution.ts sets them only once, because while the
+   * query is held, another container may send a query with the same DNS id.
    */
   senderIds?: readonly string[];
 }
@@ -86,7 +86,7 @@ interface FamilyEntry {
   diversions: readonly Diversion[];
 }
 
-/** The interval of heartbeats: at most a third of the timeout of the nftables set `alive`, which each one refreshes. */
+/** The interval of heartbeats: at most a third of the timeout of the nftables set `tsf-alive`, which they refresh. */
 const HEARTBEAT_MS = 500;
 const RETRY_MS = 5_000;
 /** The wait at shutdown for queries that the kernel has already passed to us. */
@@ -232,7 +232,10 @@ export class Interceptor implements AsyncDisposable {
       this.#options.onError(this.#tableError);
   }
 
-  /** Why a family has no table, or an outdated one; null if all are right. The owner of the tables tries again by itself. */
+  /**
+   * The error that has left a family's table missing or outdated; null if all are current. `NftTables` retries by
+   * itself.
+   */
   get #tableError(): unknown {
     return [...this.#families.values()].find(({ claim }) => claim.choice === null)?.claim.error ?? null;
   }
@@ -281,7 +284,7 @@ function deliver({ bytes, inputIndex, outputIndex }: LoggedPacket, onQuery: (que
   if (datagram === null) return;
   const fromHost = outputIndex === LOOPBACK_INDEX ? 'host-local' : 'host-remote';
   onQuery({
-    // Spreading the datagram would make V8 create a hidden class for each query.
+    // Copy field by field: spreading the datagram would make V8 create a hidden class for each query.
     from: datagram.from,
     fromPort: datagram.fromPort,
     to: datagram.to,

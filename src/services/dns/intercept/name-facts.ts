@@ -26,7 +26,7 @@ export type FactKind =
   | 'host'
   /** A container's name qualified by its host: NAME.HOST. */
   | 'at-host'
-  /** A name that may be somebody else's too, such as a reverse name or an alias with a dot. */
+  /** A name that may also exist outside the cluster, such as a reverse name or an alias with a dot. */
   | 'shared'
   /** A name that containers look up, in a cluster with too many names to list. */
   | 'in-use'

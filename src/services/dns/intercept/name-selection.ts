@@ -1,8 +1,9 @@
 /**
- * Chooses the names that the kernel hands to the agent. Pure.
+ * Chooses the DNS names whose queries the kernel redirects to the agent. Pure.
  *
- * Names with different first labels do not affect each other. So the facts about them are spread over shards by that label,
- * and only the shards whose facts have changed are decided again. The others keep their identity, and with it their encoding.
+ * Names with different first labels do not affect each other, so the facts about names are sharded by that label.
+ * Only the shards whose facts have changed are recomputed. The others stay the same objects, so their encoding is
+ * reused.
  */
 import { groupBy } from '../../../lib/collections/group-by.ts';
 import { cached, concat, haveSameItems, reuse } from '../../../lib/collections/immutable.ts';
@@ -42,7 +43,10 @@ export interface NameSelection {
   readonly sources: readonly Source[];
 }
 
-/** Whether the cluster has too many names to list. The agent then takes every query, and only those in use are listed. */
+/**
+ * Whether the cluster has too many names to list in the kernel. The agent then intercepts every query, and only the
+ * names in use are listed.
+ */
 export function hasTooManyNames({ hosts, services }: Directory): boolean {
   return (
     hosts.reduce((sum, { containers }) => sum + containers.length, services.length) > LISTED_CONTAINERS_MAX

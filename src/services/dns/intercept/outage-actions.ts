@@ -12,7 +12,7 @@ const NAME_LENGTH_MAX = 253;
 
 type ClientKind = Pick<Client, 'getsShortNames' | 'isOnNetwork' | 'networks'>;
 
-/** Who looks up names on this host. Most starts and stops of local containers leave it the same. */
+/** The distinct kinds of DNS client on this host. Most starts and stops of local containers do not change them. */
 export interface Audience {
   readonly all: readonly ClientKind[];
   /**
@@ -35,9 +35,9 @@ function kindsOf(containers: readonly LocalContainer[]): readonly ClientKind[] {
 }
 
 /**
- * The outage action of each name that the kernel lists. A name's action depends only on the facts about that name
- * and, for NAME.HOST, about NAME. A later fact overrides an earlier one. Unless `isComplete`, running containers are
- * not listed.
+ * The outage action of each name that the kernel intercepts. A name's action depends only on the facts about that
+ * name and, for NAME.HOST, about NAME. A later fact overrides an earlier one. `isComplete` is false if the cluster
+ * has too many names to list; `running` facts then add no name.
  */
 export function outageActionsOf(
   facts: readonly Fact[],
@@ -69,8 +69,8 @@ export function outageActionsOf(
         return network === undefined || isForeign(name) ? null : held(name, true);
       case 'link':
         return held(name, servesOthers(name));
-      // A project's name gets NXDOMAIN while its service is stopped, and must not resolve to a machine of the LAN
-      // instead.
+      // Hold a local project's service name: it gets NXDOMAIN while the service is stopped, and must not resolve to a
+      // machine on the LAN instead.
       case 'local-project':
         return held(name, true);
       case 'host':
@@ -96,7 +96,7 @@ export function outageActionsOf(
 interface Visibility {
   /** Whether a name is only on named networks that no container of this host is on. */
   readonly isForeign: (name: string) => boolean;
-  /** Whether Docker also forwards the queries of containers to which the name means nothing. */
+  /** Whether Docker also forwards queries for containers that cannot resolve this name in the cluster. */
   readonly servesOthers: (name: string) => boolean;
 }
 

@@ -20,11 +20,14 @@ const START_BYTES = 3;
 const LENGTH_CHECKS: readonly number[] = [1, 4, 8, 16];
 const CASE_BIT = 0x20;
 const LABEL_LENGTH_MAX = 63;
-/** The longest text before our domain that can be a name of the cluster: NAME.PROJECT.project, each label with its length byte. */
+/**
+ * The maximum length of what precedes our domain in a name of the cluster: NAME.PROJECT.project, with the length byte
+ * of each label.
+ */
 const PREFIX_BYTES_MAX = 64 + 64 + 8;
 /**
- * The distance between the offsets at which the domain is searched for. A piece that begins at one of its
- * first three bytes still tells it from other domains.
+ * The distance between the offsets at which the domain is searched for. Each offset can cover three positions, because
+ * a 16-byte piece that starts at any of the domain's first three bytes still identifies the domain.
  */
 const DOMAIN_STRIDE = 3;
 
@@ -32,8 +35,8 @@ const DOMAIN_STRIDE = 3;
 const SHORT_NAME_LENGTH_MAX = 32;
 
 /**
- * The most name lengths that keep their rule although no name has them; with more, all those rules are dropped.
- * Each costs one comparison, but only for a query that begins like a listed name.
+ * The maximum number of rules that are kept for lengths which no name has any more. Above it, all unused rules are
+ * dropped. Each costs one comparison, but only for a query that begins like a listed name.
  */
 const UNUSED_LENGTHS_MAX = 96;
 
@@ -84,8 +87,9 @@ export function skipOthers(names: readonly EncodedNames[], verdict: string): Mat
 }
 
 /**
- * The lengths that get a rule: the `earlier` ones, and then those that are new among `names`. Rewriting a chain costs
- * far more than changing elements or appending a rule, and a job's name is likely to return with the same length.
+ * The name lengths that get a rule: the `earlier` lengths, then the new ones among `names`. Unused lengths are kept,
+ * because rewriting a chain costs far more than changing elements or appending a rule, and a job's container is likely
+ * to return with a name of the same length.
  */
 export function keptLengths(
   names: readonly EncodedNames[],

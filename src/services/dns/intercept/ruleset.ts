@@ -48,7 +48,7 @@ import {
  * bind its group while a socket in systemd's descriptor store still held it.
  */
 export const LOG_GROUP = 6474;
-/** The group of the copies of queries for other short names. These queries go on to their resolver. */
+/** The nflog group that samples queries for unlisted single-label names. These queries go on to their resolver. */
 export const SAMPLE_GROUP = 6476;
 const SAMPLES_PER_SECOND_MAX = 20;
 /** The destination ports of the agent's control packets, whose source port is 53. */
@@ -56,11 +56,14 @@ export const HEARTBEAT_PORT = 3;
 export const GOODBYE_PORT = 4;
 export const LOOPBACK: Readonly<Record<Family, Ip>> = { 4: toIp('127.0.0.1'), 6: toIp('::1') };
 
-/** The conntrack zone of redirected queries. Without it, the next query from the same socket would follow them. */
+/**
+ * The conntrack zone of redirected queries. Without a separate zone, the next query from the same socket would match
+ * the conntrack entry of a redirected query, and be redirected too.
+ */
 const REDIRECT_ZONE = 6474;
 /**
- * Matches a packet whose source is routed through its interface. The main table checks packets from foreign
- * bridges only after routing.
+ * Matches a packet that passes the reverse path check. The check is repeated here because tsflannel's main nftables
+ * table checks packets from foreign bridges only after routing.
  */
 const HAS_TRUE_SOURCE = 'fib saddr . iif oif exists';
 /**
@@ -70,7 +73,10 @@ const HAS_TRUE_SOURCE = 'fib saddr . iif oif exists';
 const QUERIES_PER_SECOND_MAX = 5_000;
 const BURST_QUERIES_MAX = 2_000;
 const SENDERS_MAX = 4_096;
-/** The size of a set with one element. An expired element keeps its place until the kernel collects it. */
+/**
+ * The size of the heartbeat sets. Each has only one live element, but expired elements take up room until the kernel
+ * collects them.
+ */
 const BEATS_MAX = 16;
 const DOMAIN_MATCH = matchDomain('tsf-take');
 const UNLISTED_CHAIN = regularChain('tsf-unlisted', matchShortNames('tsf-sample'));
@@ -101,7 +107,10 @@ export interface Interception {
   readonly dnsServers: readonly Ip[];
   /** The containers in `subnets` on no network of the cluster. Only their queries for our domain are intercepted. */
   readonly nonMembers: readonly Ip[];
-  /** Whether queries wait for the next agent. The agent then counts as alive for as long as Docker waits for a response. */
+  /**
+   * Whether queries queue up for the next agent, on a socket in systemd's descriptor store. A heartbeat then stays
+   * valid for as long as Docker waits for a response.
+   */
   readonly isQueued?: boolean;
 }
 
@@ -126,7 +135,7 @@ export function namesTables(
     const kept = keptLengths(namesWith(action), lengths.get(action));
     lengths.set(action, kept);
     const { sets, rules } = matchNames(`tsf-${action}`, namesWith(action), kept);
-    // With these rules in a chain of their own, a new length only appends a rule.
+    // Give these rules their own chain, so that a name of a new length only appends a rule.
     const chain = regularChain(`tsf-${action}-names`, rules);
     return { sets, chains: [chain], rules: [`jump ${chain.name}`] };
   });
@@ -150,7 +159,8 @@ function namesTable(
   const taken = hasMark(MARKS.takenQuery);
   const fromHost = 'oif != 0';
   const fromContainer = 'iif != 0';
-  // The kernel reads the field of the IPv4 header inline. In IPv6, extension headers may come before UDP.
+  // Use `ip protocol` for IPv4, because the kernel reads that field inline. IPv6 needs `meta l4proto`, because
+  // extension headers may come before UDP.
   const protocol = family === 4 ? 'ip protocol' : 'meta l4proto';
   const hasNetworks = networks.length > 0;
   const chains: readonly Chain[] = [
@@ -253,16 +263,16 @@ function namesTable(
 }
 
 /**
- * The rules for the queries from a named network. The source address says which network a query is from, so
- * it counts only on that network's bridge.
+ * The rules for the queries from a named network. The source address identifies a query's network, so the rules trust
+ * that address only on the network's own bridge.
  */
 function networkRules(network: NetworkWithSlice): readonly string[] {
   const { slice, range } = network;
   const fromSlice = `iifname "${bridgeOf(network)}" ip saddr ${slice}`;
   return [
     ...(network.internal ? [`${fromSlice} ip daddr ${dnsAddressOf(range)} goto tsf-take`] : []),
-    // The agent could not pass a query on to a resolver in the network on another host, so that resolver gets all
-    // queries except those for the cluster's domain.
+    // For a resolver in this network but on another host, intercept only queries for the cluster's domain, because
+    // the agent could not forward the other queries to that resolver.
     `${fromSlice} ip daddr ${range} ip daddr != ${slice} goto tsf-domain`,
     `${fromSlice} goto tsf-query`,
   ];

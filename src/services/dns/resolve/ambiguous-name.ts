@@ -1,4 +1,4 @@
-/** Rejects a name, given to a command, that containers of several networks or Compose projects have. */
+/** Rejects a name in a command's arguments if it matches containers in several networks or Compose projects. */
 import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
 import { NETWORK_NAME } from '../../../runtime/names.ts';
 

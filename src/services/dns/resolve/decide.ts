@@ -107,8 +107,8 @@ function shortName({ origin }: Route, { name, type }: Question, facts: Facts): O
   const { scope, sender } = facts;
   if (sender.kind === 'pending') return PASS_ON;
   if (sender.kind === 'host') {
-    // Resolve only queries to a local resolver. One to another machine may come from a resolver that would cache our
-    // response.
+    // Resolve the name only if the query is addressed to a resolver on this host. A query to another machine may come
+    // from a local resolver, which would cache our response.
     const usesLocalResolver = origin === 'host-local' && !facts.isForwarded;
     const running = facts.containers.filter(({ isRunning }) => isRunning);
     const targets = usesLocalResolver ? resolveShortForHost(scope, running, name) : null;
@@ -117,7 +117,7 @@ function shortName({ origin }: Route, { name, type }: Question, facts: Facts): O
       return own !== null && (client.networks.length > 0 || (own.length > 0 && targets === null));
     };
     if (sender.isUnsure && forwardedByDocker(facts).some(wouldBeMisled)) return DROP;
-    // systemd-resolved rejects a short name with an error.
+    // Fall back on any upstream error, not only NXDOMAIN, because systemd-resolved rejects a short name with an error.
     return targets === null || type === TYPE.ptr ? PASS_ON : upstreamFirst(targets, facts, 'error');
   }
   const [client] = sender.kind === 'container' ? sender.clients : [];
@@ -225,7 +225,10 @@ function wouldBeCached({ sender, isForwarded, scope }: Facts): boolean {
   return sender.kind !== 'container' && isForwarded && scope.directory.networks.length > 0;
 }
 
-/** The outcome `agreed` if a name with a dot means the same to everybody who may have sent the query, and else `disputed`. */
+/**
+ * Returns the outcome of `agreed` if a name with a dot resolves the same for every possible sender of the query, and
+ * otherwise `disputed`.
+ */
 function forAnySender(
   facts: Facts,
   meaningFor: (client: Client) => Meaning,
@@ -256,8 +259,8 @@ function forwardedByDocker({ containers }: Facts): readonly LocalContainer[] {
 }
 
 /**
- * The sender of a query, as far as it is known. A container that Docker has not described is known by the
- * named network of its address.
+ * The sender of a query, as far as it is known. A container that Docker has not reported yet is identified only by the
+ * named network that contains its address.
  */
 export function bestKnownSender({ origin, from }: Route, { sender, networks }: Facts): Sender {
   if (sender.kind !== 'pending' || origin !== 'container' || !networkAt(networks.named, from)) return sender;
@@ -279,7 +282,8 @@ export function mayReachUpstream(
  * it.
  */
 function withoutUpstream(outcome: Outcome, { from }: Route, { sender, networks }: Facts): Outcome {
-  // A container that is not only on internal networks may have a second resolver, which it tries after a failure.
+  // Send SERVFAIL if the container is also on a network that is not internal: it may have a second resolver, which it
+  // tries after a failure.
   const hasWayOut = 'clients' in sender && sender.clients.some(({ isInternal }) => !isInternal);
   if (outcome.kind === 'pass on')
     return hasWayOut && networkAt(networks.named, from)?.internal ? SERVFAIL : NXDOMAIN;

@@ -20,7 +20,7 @@ export class Directory {
   /** All hosts, this one first. */
   readonly hosts: readonly CatalogHost[];
   readonly networks: readonly Pick<NamedNetwork, 'id' | 'name' | 'policy' | 'allowFrom'>[];
-  /** The services whose names no container other than a replica has taken. */
+  /** The services, except those whose name is taken by a container that is not one of their replicas. */
   readonly services: readonly Service[];
   readonly #parts = new Map<string | undefined, Directory>();
   /** The results of `holdersOf`. Only names that exist are cached, so queries cannot fill the map. */
@@ -63,7 +63,7 @@ export class Directory {
     ];
   }
 
-  /** The part that is on the network with this id. */
+  /** This directory reduced to the network with this id; undefined selects the shared network. */
   on(network: string | undefined): Directory {
     const known = this.#parts.get(network);
     if (known !== undefined) return known;
@@ -80,7 +80,7 @@ export class Directory {
     return id === undefined ? null : (this.networks.find((network) => network.id === id)?.name ?? id);
   }
 
-  /** The containers and services with a name. A service is left out if its running replicas have that name too. */
+  /** The containers and services with this name. A service is left out if a running replica has the name too. */
   holdersOf(name: string): readonly Target[] {
     const known = this.#holders.get(name);
     if (known !== undefined) return known;

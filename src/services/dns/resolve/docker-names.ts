@@ -15,8 +15,8 @@ import { namesOf } from './target.ts';
 export type Suffix = { readonly id?: string; readonly suffix: string };
 
 /**
- * What an alias or NAME.NETWORK means to one container. Among projects and networks, an alias follows the
- * rules of short names.
+ * Resolves an alias or NAME.NETWORK for one container. If several projects or networks have the alias, the rules for
+ * short names decide between them.
  */
 export function resolveDockerName(scope: Scope, client: Client, name: string): Meaning {
   const networks = dockerNetworks(scope.directory, [client]);

@@ -44,9 +44,9 @@ export function resolveShortOnShared(scope: Scope, client: Client, name: string)
   if (project !== null && directory.projectHas(project, name)) {
     const own = inProject(targets, project);
     const local = own.filter((target) => hostOf(target)?.isOwn);
-    // Projects on other hosts may have the same name by accident, so a service that has stopped here does not fail over
-    // to them. Docker resolves running local containers itself, so a forwarded query shows the stop even before its
-    // event arrives.
+    // A service that has stopped here does not fail over to other hosts, whose projects may have the same name by
+    // accident. With `hasDockerNames`, Docker itself resolves running local containers, so a query that it forwards
+    // shows that the container has stopped, even before the stop event arrives.
     const staysLocal =
       scope.isLocal(ownedNameKey(project, name)) && (client.hasDockerNames || local.length === 0);
     return staysLocal ? local : own;
@@ -91,7 +91,7 @@ export function projectsOf(targets: readonly Target[]): readonly (string | null)
   return [...new Set(targets.map(announcedProject))].filter((project) => project !== undefined);
 }
 
-/** The project of these targets if it is another than the client's own; null otherwise, and if either has none. */
+/** A project of these targets that is not the client's; null if there is none, or if the client has no project. */
 export function foreignProject({ project }: Client, targets: readonly Target[]): string | null {
   return project === null
     ? null

@@ -92,12 +92,12 @@ export type Answer =
   | { readonly kind: 'addresses'; readonly addresses: readonly Ip[]; readonly isStable?: true }
   | { readonly kind: 'name'; readonly name: string }
   | { readonly kind: 'no such name' }
-  /** The name exists, but cannot be used now. Clients do not cache that. */
+  /** The name exists, but cannot be used now. The response is SERVFAIL, which clients do not cache. */
   | { readonly kind: 'failure' };
 
 /**
- * Encodes a response, with as many addresses as the client accepts, in their order. It is never marked as truncated, because
- * the client's retry by TCP would go to its resolver.
+ * Encodes a response, with as many addresses as the client accepts, in their order. It is never marked as truncated,
+ * because the client would retry by TCP, which reaches its configured resolver and not the agent.
  */
 export function writeAnswer(query: Buffer, question: Question, answer: Answer): Buffer {
   const { ednsBytes, end, type, name } = question;

@@ -1,6 +1,7 @@
 /**
- * What a name means to a container, given the networks that it is on; lookup.ts has the rules within one network. A name
- * belongs to a named network also while its container is stopped, so it never falls over to another network. Pure.
+ * Resolves a name for a container across the networks that it is on; lookup.ts has the rules within one network. A
+ * name on a named network stays there while its container is stopped, so the lookup never falls back to another
+ * network. Pure.
  */
 import { NETWORK_NAME } from '../../../runtime/names.ts';
 import type { HostedContainer } from '../../catalog/catalog.ts';
@@ -55,8 +56,8 @@ function identityOf(target: Target): object | string {
 }
 
 /**
- * What a short name means to a program of the host. A container with `network_mode: host` looks like such a program, so
- * this returns null if the result would lead one of the `containers` away from its own project's service.
+ * Resolves a short name for a program of the host. A container with `network_mode: host` looks like such a program,
+ * so this returns null if the project of one of the `containers` has the name and the result has none of its targets.
  */
 export function resolveShortForHost(scope: Scope, containers: readonly Client[], name: string): Meaning {
   const forHost = resolveShort(scope, UNLISTED_CONTAINER, name);
@@ -69,7 +70,7 @@ export function resolveShortForHost(scope: Scope, containers: readonly Client[],
   return containers.every(isRightFor) ? orNull(forHost ?? []) : null;
 }
 
-/** What a name with a dot means to one container. A name in our domain is always ours. */
+/** Resolves a name with a dot for one container. Never null in our domain, whose names are not forwarded upstream. */
 export function resolveQualified(directory: Directory, client: Client, name: string): Meaning {
   const [label] = splitName(name);
   const inDomain = isInDomain(name);
@@ -82,8 +83,8 @@ export function resolveQualified(directory: Directory, client: Client, name: str
 }
 
 /**
- * The client that stands for a program of the host. It is on one of the `accessible` networks for
- * `NAME.NETWORK.tsflannel.internal`, and for no other name.
+ * The client that represents a program of the host. If `name` is `NAME.NETWORK.tsflannel.internal` and NETWORK is
+ * `accessible`, the client counts as attached to that network. For other names it is on no named network.
  */
 export function hostClientFor(directory: Directory, accessible: readonly string[], name: string): Client {
   return { ...UNLISTED_CONTAINER, networks: networksMeant(directory, accessible, name) };
@@ -115,7 +116,10 @@ export function isVisible(client: Client, target: Target): boolean {
   return network === undefined ? seesShared(client) : client.networks.includes(network);
 }
 
-/** Whether a container gets no address for a short name although it runs, because several of its networks have the name. */
+/**
+ * Whether a short name has running targets, but a container gets no address because several of its networks have the
+ * name.
+ */
 export function isAmbiguous(scope: Scope, client: Client, name: string): boolean {
   const having = client.networks.map((id) => scope.directory.on(id).holdersOf(name));
   return (
@@ -198,7 +202,10 @@ function hasOwn({ project }: Client, targets: readonly Target[]): boolean {
   return project !== null && targets.some((target) => announcedProject(target) === project);
 }
 
-/** The containers with a name on all of several networks, at their addresses on the first. Others would be a guess. */
+/**
+ * The targets that have the name on every one of several networks, with their addresses on the first network.
+ * Returning any other target would be a guess.
+ */
 function common([first = [], ...others]: readonly (readonly Target[])[]): readonly Target[] {
   return first.filter((target) =>
     others.every((targets) => running(targets).some((other) => isSame(target, other))),
@@ -217,8 +224,8 @@ function isSameContainer(a: HostedContainer, b: HostedContainer): boolean {
 }
 
 /**
- * The containers and services among these targets that have an address. Leaves out hosts, and the names that
- * a network only remembers.
+ * The containers and services among these targets that have an address. Leaves out hosts, and the placeholders that
+ * only keep a name reserved for a network.
  */
 export function running(targets: readonly Target[]): readonly Target[] {
   return targets.filter((target) => target.kind !== 'host' && addressesOf(target).length > 0);

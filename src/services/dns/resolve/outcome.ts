@@ -27,7 +27,7 @@ export interface ShortNameResponse {
   readonly answer: Answer;
   readonly targets: readonly Target[];
   readonly client: Client | LocalContainer | undefined;
-  /** Whether to ask the upstream resolver if the name hides a machine of the LAN. */
+  /** Whether to check with the upstream resolver that this name does not shadow a machine on the LAN. */
   readonly checksLan: boolean;
 }
 
@@ -37,11 +37,14 @@ export interface UpstreamFirst {
   readonly answer: Answer;
   readonly targets: readonly Target[];
   readonly fallBackOn: Miss;
-  /** Whether the name also counts as upstream's if it exists in one of the client's search domains. */
+  /** Whether to send NXDOMAIN instead of `answer` if the name exists in one of the client's search domains. */
   readonly yieldsToSearch?: boolean;
 }
 
-/** What counts as a miss: NXDOMAIN (`denial`), also any other `error`, or also `silence`. */
+/**
+ * Which upstream results count as a miss. `denial`: only NXDOMAIN. `error`: any error response. `silence`: any error
+ * response or a timeout.
+ */
 export type Miss = 'denial' | 'error' | 'silence';
 
 export const WAIT: Outcome = { kind: 'wait' };
@@ -83,7 +86,7 @@ export function outcomeAfterUpstream(
   if (fallBackOn === 'denial' ? deniesName(response) : !saysNameExists(response)) return fallBack;
   if (leadsElsewhere) return { kind: 'respond', answer };
   const hasAddresses = (question.type === TYPE.a || question.type === TYPE.aaaa) && hasRecords(response);
-  // A response with the cluster's own address may be one that the resolver has got from the agent.
+  // A response with the cluster's own address is not external, because the resolver may have got it from the agent.
   const isExternal = isDotted && hasAddresses && !hasAddressOf(response, targets);
   return { kind: 'relay', response, isExternal };
 }

@@ -1,4 +1,4 @@
-/** Keeps a name from leading a client to containers that a policy would not let it reach. Pure. */
+/** Chooses among the targets of a DNS name, preferring those that network policy lets the client reach. Pure. */
 
 import { hasPolicy } from '../../../config/restrictions.ts';
 import { cidrContains } from '../../../lib/net/cidr.ts';
@@ -33,7 +33,10 @@ export function preferPermitted(
 /** What a policy does to a client, from the least to the most serious. */
 const OBSTACLE = { none: 0, auditsSomePorts: 1, auditsAll: 2, dropsSomePorts: 3, dropsAll: 4 } as const;
 
-/** Of one container or service on several networks, the target whose network permits the client most. */
+/**
+ * The target that policy restricts least for this client. `first` and `twins` are the same container or service on
+ * different networks.
+ */
 export function leastRestricted(
   directory: Directory,
   client: Client,

@@ -20,7 +20,7 @@ export interface ResponderOptions {
   readonly awaitsAddress: Facts['awaitsAddress'];
   readonly attribution: Pick<Attribution, 'senderOf'>;
   readonly upstream: Pick<Upstream, 'ask'>;
-  /** Whether the query's resolver has the name in one of these search domains or, without any, in one of the host's. */
+  /** Whether the query's resolver finds `name` in one of the search `domains`, or of the host's if none is given. */
   readonly isInSearchDomain: (query: Query, name: string, domains: readonly string[]) => Promise<boolean>;
   readonly usage: Usage;
   readonly respond: (query: Query, response: Buffer) => void;
@@ -36,7 +36,7 @@ const HELD_MAX = 1_024;
 /** The upstream resolver's timeout, and the shorter one if the cluster has a response to fall back on. */
 const RELAY_MS = 5_000;
 const PRIORITY_MS = 1_000;
-/** How long it is remembered that a resolver does not know a name with a dot. */
+/** How long to cache the fact that an upstream resolver does not know a dotted name. */
 const UNKNOWN_MS = 60_000;
 const UNKNOWN_MAX = 4_096;
 

@@ -7,14 +7,17 @@ import { isContested } from '../../catalog/services.ts';
 import type { Directory } from './directory.ts';
 import { containerOf, hostOf, networkIdOf, type Target } from './target.ts';
 
-/** Replaces the containers that a short name means with their service of the same name, if they have such a service. */
+/**
+ * Replaces the containers that a short name resolves to with the service of that name, if all of them are its replicas
+ * on other hosts.
+ */
 export function withStableAddress(
   directory: Directory,
   name: string,
   targets: readonly Target[],
 ): readonly Target[] {
-  // Keep local replicas' own addresses, as Docker's DNS does. With Podman the agent responds, and programs bind to
-  // their own name.
+  // Keep local replicas' own addresses, as Docker's DNS does. With Podman, queries for local names reach the agent too,
+  // and a program may resolve its own name to get the address to bind to.
   const isRemoteReplica = (target: Target): boolean =>
     containerOf(target)?.service === name && !hostOf(target)?.isOwn;
   const [first] = targets;

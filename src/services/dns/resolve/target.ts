@@ -1,4 +1,4 @@
-/** What a DNS name leads to. Pure. */
+/** The target of a DNS name: a container, a host or a service. Pure. */
 import type { NamedContainer } from '../../../cluster/state/containers/names.ts';
 import { DOMAIN } from '../../../config/domain.ts';
 import type { Ip } from '../../../lib/net/ip.ts';

@@ -1,6 +1,7 @@
 /**
- * `tasks.NAME`, which lists the containers behind NAME on a named network, as in Docker Swarm. Docker does not
- * know this name, so it cannot hide the replicas of other hosts as it does for NAME itself. Pure.
+ * Resolves `tasks.NAME`, which lists the containers behind NAME on a named network, as in Docker Swarm. Docker's
+ * DNS server may answer NAME itself with only the local replicas, but it does not know `tasks.NAME`, so that name
+ * also lists the replicas of other hosts. Pure.
  */
 import type { Client } from '../../catalog/local/local-container.ts';
 import { isInDomain, nameAfterTasks, TASKS } from '../../catalog/name-grammar.ts';

@@ -31,7 +31,7 @@ export interface AttributionOptions {
   /** Whether Docker's list of containers is up to date. */
   readonly isCurrent: () => boolean;
   readonly markDockerStart: () => Promise<StartMark>;
-  /** Whether a container hangs in its start. Its program may run before Docker describes it. */
+  /** Whether a container is stuck while starting. Its program may already run before Docker can inspect it. */
   readonly hasStuckContainers: () => boolean;
   /** Whether Docker forwards queries to resolvers on other machines from the host's network namespace. */
   readonly forwardsRemotely: () => boolean;
@@ -46,7 +46,10 @@ export interface AttributionOptions {
 const RETRIES_MS = 10_000;
 /** How long it is remembered that a container does not listen on port 53. */
 const NO_SERVER_MS = 2_000;
-/** How long an unknown sender waits in case it is a stuck container, and how long it is then spared further waits. */
+/**
+ * How long an unknown sender's queries wait in case it is a stuck container, and how long that sender is then exempt
+ * from further waits.
+ */
 const DESCRIPTION_MS = 2_000;
 const UNDESCRIBED_MS = 600_000;
 const CONTAINERS_MAX = 4_096;
@@ -140,8 +143,8 @@ export class Attribution implements Disposable {
     }
     if (this.#options.hasDnsOnBridges()) {
       if (!isCurrent) return { kind: 'pending' };
-      // Podman may be forwarding for a container on a foreign network; all other containers' queries arrive under their
-      // own address. Stopped ones count too, because they may be starting right now.
+      // Podman may be forwarding for a container on a foreign network; all other containers' queries arrive under
+      // their own address. Stopped containers are candidates too, because they may be starting right now.
       const unseen = [...this.#byId.values()].filter(({ foreign }) => foreign !== undefined);
       if (unseen.length === 0) return { kind: 'host', isUnsure: false };
       return { kind: 'unknown', clients: [OUTSIDE_CLIENT, ...unseen] };
@@ -176,9 +179,9 @@ export class Attribution implements Disposable {
   }
 
   /**
-   * Whether Docker may still retry a query from before senders were recorded. A Docker that has started since has no
-   * such query. Making its queries wait would deadlock: it lists no container until it has resolved the servers of
-   * their log drivers.
+   * Whether Docker may still retry a query that it first sent before senders were recorded. A Docker that has started
+   * since then has no such query, and making its queries wait would deadlock: it lists no container until it has
+   * resolved the server names of the containers' log drivers.
    */
   #mayRetryUnrecorded(): boolean {
     return !this.#dockerMark?.hasStartedSince && performance.now() < this.#recordsSinceMs + RETRIES_MS;
@@ -203,7 +206,7 @@ export class Attribution implements Disposable {
     return this.#isForeign(address) ? OUTSIDE_CLIENT : unlistedClient(this.#options.networks(), address);
   }
 
-  /** The container as DNS treats it, which depends on whether it listens on port 53. */
+  /** The container as a DNS client. It gets no short names if it listens on port 53. */
   asClient(container: LocalContainer): LocalContainer {
     return container.getsShortNames && this.#isServer(container)
       ? { ...container, getsShortNames: false }
@@ -223,7 +226,7 @@ export class Attribution implements Disposable {
   }
 }
 
-/** What its address tells of a container that Docker has not described. */
+/** The DNS client for a container that Docker has not listed, inferred from the network that its address is in. */
 export function unlistedClient(networks: readonly NetworkWithSlice[], address: Ip): Client {
   const network = networkAt(networks, address);
   if (network === undefined) return UNLISTED_CONTAINER;

@@ -13,7 +13,7 @@ const CONTAINER = /^(?:([0-9a-f]{64})|docker-([0-9a-f]{64})\.scope)$/;
 const ROOT_ID = 1n;
 const CACHED_MAX = 16_384;
 const DIRECTORY_ENTRIES_MAX = 8192;
-/** No further directory is read in a second once reading has taken this long. */
+/** The time budget per second for reading directories. Once it is spent, none is read until the next second. */
 const READING_MS_PER_SECOND = 100;
 
 export class ContainerCgroups {

@@ -31,11 +31,14 @@ import {
  */
 const RECORD_LIFETIME_NS = 10_000_000_000n;
 /**
- * How long a record counts as fresh. Query ids have 16 bits: beside a container with 100 queries a second,
- * 1.5 % of ids collide within ten seconds, and 0.015 % within this time.
+ * How long a record counts as fresh. Query ids have 16 bits: if another container sends 100 queries a second, 1.5 % of
+ * ids collide within ten seconds, but only 0.015 % within this time.
  */
 const FRESH_NS = 100_000_000n;
-/** How long after the start a query may be one that has waited for this agent. */
+/**
+ * The period after the agent's start in which fresh records are not preferred, because a query may have been queued
+ * while no agent was running.
+ */
 const CATCH_UP_NS = 4_000_000_000n;
 const TABLE_RECORDS = 8192;
 /** Each processor keeps up to this many free entries of an LRU map to itself. */
@@ -188,8 +191,9 @@ function findCgroupMount(root: string): string {
       `cgroup v2 is not mounted at ${CGROUP_MOUNTS.join(' or ')}`,
       `Boot the host with systemd.unified_cgroup_hierarchy=1, or if the agent runs in Docker, ${MOUNT_CGROUPS}.`,
     );
-  // Only the root of the whole hierarchy has no cgroup.type. A host that is itself a container, as under LXC, sees only a
-  // part too, but its agent and its containers are all in cgroups below that.
+  // Fail if the mount shows only the agent's own cgroup. Every cgroup but the real root has a cgroup.type file. That
+  // alone is not enough: a host that is itself a container, as under LXC, also sees only a subtree. But there the agent
+  // and the containers are all in cgroups below the mount's root, so its cgroup.procs does not list the agent.
   if (
     existsSync(`${mount}/cgroup.type`) &&
     readFileSync(`${mount}/cgroup.procs`, 'utf8').split('\n').includes(String(process.pid))
@@ -202,7 +206,7 @@ function findCgroupMount(root: string): string {
 }
 
 function explain(cause: unknown): TsflannelError {
-  // The verifier's log follows the first line, and stays in the cause.
+  // Show only the first line. The rest is the eBPF verifier's log, which stays in the error's cause.
   const [reason = ''] = systemReason(cause).split('\n');
   return unavailable(reason, fixFor(cause), cause);
 }

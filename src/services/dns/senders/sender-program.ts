@@ -152,7 +152,9 @@ function describeSender(): Code {
   ];
 }
 
-/** Counts the query and sets r9 to the table for it. A count that is lost in a race only stretches the quota. */
+/**
+ * Counts the query and sets r9 to the table for it. An increment lost in a race only lets a cgroup exceed its quota.
+ */
 function chooseTable({ withinQuota, overQuota, counters }: SenderMaps): Code {
   return [
     setToMap('r9', overQuota),

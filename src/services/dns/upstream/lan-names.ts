@@ -1,6 +1,6 @@
 /**
- * Finds where the names of the LAN and of containers get in each other's way. It asks a resolver
- * only about names that containers use, and about one random name in each search domain.
+ * Finds conflicts between container names and the names of machines on the LAN. It queries a resolver only for names
+ * that containers use, and for one random name in each search domain.
  */
 import { randomBytes } from 'node:crypto';
 import { ExpiringMap } from '../../../lib/collections/expiring-map.ts';
@@ -14,7 +14,9 @@ export interface Shadow {
 }
 
 interface Check {
-  /** Whether a resolver has an address for a name, or for any name in a domain (`*.domain`). Null if it did not say. */
+  /**
+   * Whether a resolver has an address for a name, or for any name in a domain (`*.domain`). Null if the query failed.
+   */
   readonly result: Promise<boolean | null>;
   /** When the check may be repeated; infinite unless the result is null. */
   retryAtMs: number;
@@ -44,7 +46,7 @@ export class LanNames {
     return this.#wildcards;
   }
 
-  /** Looks for a machine that a container would have got for `name` without the cluster. */
+  /** Records a `Shadow` if the resolver has an address for `name`, by itself or in one of the search domains. */
   async checkName(resolver: Resolver, name: string, searchDomains: readonly string[]): Promise<void> {
     if (this.#checks.get(keyOf(resolver, name)) !== undefined) return;
     if (await this.#check(resolver, name)) return void this.#shadows.set(name, { name, lanName: name });

@@ -24,7 +24,7 @@ type Run = Parsed<typeof run>;
 
 export const resolverHistory = openObject({
   formatVersion: oneOf(1),
-  /** The servers that a container may have got since the containers were last known. */
+  /** The servers that the host has had since its running containers were last all known. Any container may use them. */
   recent: list(ip, RESOLVERS_MAX),
   former: list(openObject({ address: ip, users: array(run) }), RESOLVERS_MAX),
 });
@@ -50,7 +50,7 @@ export function withObservation(
   return { ...history, recent: distinct(configured), former: inUse.slice(0, RESOLVERS_MAX) };
 }
 
-/** The servers that these containers may use; with null, any container. */
+/** The servers that these containers may use. If `containers` is null, the servers that any container may use. */
 export function resolversOf(
   { recent, former }: ResolverHistory,
   containers: readonly Run[] | null,

@@ -1,7 +1,7 @@
 /**
  * Finds the search domains that keep containers from resolving short names. Without Docker's DNS server, as
  * on docker0, a container looks up a short name in its search domains first. The agent sees the name itself
- * only after the upstream resolver has denied it in each.
+ * only after the upstream resolver has returned NXDOMAIN in each search domain.
  */
 import type { SearchFault } from '../../../api/problems/search-fault.ts';
 import { deadline, untilAborted } from '../../../lib/async/deadline.ts';
@@ -41,15 +41,15 @@ const RESOLVERS_MAX = 3;
 const DOMAINS_MAX = 6;
 const SEARCHES_MAX = 4;
 /**
- * The most results that are kept. Jobs with settings of their own come and go, and must not push out the
- * results of the others.
+ * The most results that are kept. Short-lived containers with their own DNS settings must not evict the results of
+ * the other containers.
  */
 const RESULTS_MAX = 64;
-/** How often a query is sent, so that one lost packet is no finding. */
+/** How many times a query is sent, so that one lost packet is not reported as a fault. */
 const ATTEMPTS = 2;
 /**
- * The wait for each attempt. It matches musl, which repeats a query after this time, and takes a response to
- * either until twice that has passed.
+ * The wait for each attempt. It matches musl, which repeats a query after this time, and accepts a response to either
+ * query until twice this time has passed.
  */
 const TIMEOUT_MS = 2_500;
 /** How long a result is kept, and how long if the resolver has failed. */
@@ -80,8 +80,8 @@ export class SearchCheck {
   }
 
   /**
-   * Queries the resolvers now, and returns the fault of the first domain that fails. Null if they deny the
-   * name in all domains, or first have an address for it.
+   * Queries the resolvers now, and returns the fault of the first domain that fails. Null if all domains give
+   * NXDOMAIN, or if the name resolves in an earlier domain.
    */
   async faultOf(search: Search, name: string): Promise<SearchFault | null> {
     const resolvers = search.resolvers.slice(0, RESOLVERS_MAX);
@@ -130,7 +130,10 @@ export function searchesFirst({ isRunning, isOnNetwork, usesDockerDns }: LocalCo
   return isRunning && isOnNetwork && !usesDockerDns;
 }
 
-/** The search that Docker configures for such a container. `defaults` are its resolvers without `--dns`. */
+/**
+ * The resolvers and search domains that Docker configures for a container that does not use its DNS server.
+ * `defaults` are the container's resolvers without `--dns`.
+ */
 export function searchOf(
   { dnsServers, dnsSearch, dnsOptions }: LocalContainer,
   settings: ResolverSettings,

@@ -1,4 +1,7 @@
-/** Sends queries to a resolver on behalf of a client, for the few names that are the cluster's and may also be the resolver's. */
+/**
+ * Sends DNS queries to an upstream resolver: a client's query for one of the few cluster names that may also exist
+ * upstream, and the queries of the agent's own checks.
+ */
 import { constants } from 'node:os';
 import { createGuard } from '../../../lib/async/supervisor.ts';
 import { ExpiringMap } from '../../../lib/collections/expiring-map.ts';

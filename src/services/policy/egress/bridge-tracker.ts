@@ -1,4 +1,7 @@
-/** Knows the bridges of this host's Compose projects: a new one at once, and all of them while Docker is stopped. */
+/**
+ * Tracks the bridges of this host's Compose projects. It learns of a new bridge at once, and remembers all bridges
+ * while Docker is stopped.
+ */
 import { groupBy } from '../../../lib/collections/group-by.ts';
 import { type EngineState, readNetwork } from '../../../runtime/engine/engine.ts';
 import { type EngineClient, EngineError } from '../../../runtime/engine/engine-client.ts';
@@ -47,9 +50,9 @@ export class BridgeTracker {
   }
 
   /**
-   * Inspects a network as soon as it is created, and resolves to whether that has added a bridge. Compose
-   * starts the first container a moment after it has created the network, which is sooner than the engine's
-   * state follows.
+   * Inspects a network as soon as it is created, and resolves to whether that has added a bridge. The next read of
+   * the runtime's state would be too late, because Compose starts the first container right after creating the
+   * network.
    */
   async noteEvent({ type, action, actor: id }: EngineEvent): Promise<boolean> {
     const { client } = this.#engine;

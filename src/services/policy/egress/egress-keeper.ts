@@ -75,7 +75,7 @@ export class EgressKeeper {
   readonly #file: StateFile<SavedEgress>;
   /** The input of the last write. */
   #senders: Senders | null = null;
-  /** The networks of the last accepted write, and of the refused ones since. */
+  /** The networks of the last write that the kernel accepted, and of the writes that it has refused since. */
   #earlierNetworks: readonly NamedNetwork[] = [];
   #collectAtMs = 0;
 
@@ -94,7 +94,7 @@ export class EgressKeeper {
     this.#file = new StateFile(path, EGRESS_FORMAT);
     this.#writer = new Worker({
       run: () => this.#write(),
-      // A bug is not just logged, because new bridges would then stay unrestricted.
+      // A bug is rethrown: if it were only logged, new bridges would stay unrestricted.
       onError: unlessBug((error) => log.warn('egress-not-applied', messageOf(error))),
     });
     this.#saver = new Worker({
@@ -102,7 +102,7 @@ export class EgressKeeper {
       retryMs: SAVE_RETRY_MS,
       onError: (error) => log.warn('egress-not-saved', messageOf(error)),
     });
-    // Tables that were refused reach the drop-in once a later attempt has succeeded.
+    // Save again after each write, so that tables that the kernel refused reach the drop-in once a retry succeeds.
     const onWrite = (): void => this.#saver.wake(SAVE_RETRY_MS);
     this.#ipv4 = tables.claim(EGRESS_TABLE, ['ip'], onWrite);
     this.#ipv6 = tables.claim(EGRESS_TABLE, ['ip6'], onWrite);

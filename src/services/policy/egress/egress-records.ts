@@ -1,4 +1,4 @@
-/** Attributes the attempts that the kernel has recorded by address to projects and containers. Pure. */
+/** Attributes outbound connection attempts, which the kernel records by address, to projects and containers. Pure. */
 
 import { type EgressDenial, PROTOCOLS } from '../../../api/applications.ts';
 import type { ContainerIdentity } from '../../../cluster/state/containers/identities.ts';
@@ -29,13 +29,13 @@ const DNS_PORT = 53;
 
 export const egressRecord = object({
   network: networkId,
-  /** The project whose exceptions count: the owner of the bridge, or on a named network the container's. */
+  /** The project whose egress exceptions apply: the bridge's owner or, on a named network, the container's project. */
   project: nullable(string),
   /** `PROJECT/SERVICE` or `/CONTAINER`; null if no container is known to have had the address. */
   client: nullable(string),
   from: ip,
   to: ip,
-  /** True if a container had `to` on a bridge that is not the cluster's. */
+  /** True if the address `to` belonged to a container on a bridge that is not the cluster's. */
   toContainer: optional(boolean),
   protocol: oneOf(...PROTOCOLS),
   port: nullable(integer(1, 65_535)),

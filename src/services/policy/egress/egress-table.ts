@@ -41,14 +41,14 @@ import type { ConfinedBridge } from './project-bridges.ts';
 export interface EgressPlan {
   /** The networks that these tables cover; see `isRecorded` in project-bridges.ts. */
   readonly networks: readonly NamedNetwork[];
-  /** Those of `networks` that lead out of this host. */
+  /** The entries of `networks` of which this host has a slice. */
   readonly named: readonly NetworkWithSlice[];
   readonly bridges: readonly ConfinedBridge[];
   readonly environment: NetworkEnvironment;
 }
 
 const AUDIT = regularChain('tsf-audit', [
-  // A late segment of an inbound connection would look like an attempt to reach its client.
+  // Skip invalid TCP packets: a late segment of an inbound connection would look like an attempt to reach its client.
   'ip protocol tcp ct state invalid return',
   `jump ${ATTEMPT_RECORD.chain.name}`,
 ]);
@@ -98,7 +98,7 @@ export function ipv4Tables({ networks, named, bridges, environment }: EgressPlan
       'oifname != @tsf-closed accept',
       ...bridges.filter(({ network }) => isClosed(network)).flatMap(permittedServers),
       `fib saddr type local ${CLIENTS_ONLY}`,
-      // The frames of neighbours have no input interface here.
+      // `iif != 0` exempts frames bridged between containers, which have no input interface at this hook.
       `iif != 0 ip saddr @tsf-nearby ${CLIENTS_ONLY}`,
     ]),
   ];
@@ -139,8 +139,8 @@ function limitChain(network: NamedNetwork): Chain {
 }
 
 /**
- * The IPv6 table, which lets nothing leave, because a LAN has public IPv6 addresses. It rejects packets, so
- * that clients turn to IPv4 at once.
+ * The IPv6 table. It blocks public destinations too, because a LAN has public IPv6 addresses. It rejects packets, so
+ * that clients fall back to IPv4 at once.
  */
 export function ipv6Tables({ networks, bridges, environment }: EgressPlan): readonly Table[] {
   if (!networks.some((network) => isClosed(network) && network.egressProjects?.length)) return [];

@@ -1,4 +1,7 @@
-/** Which connections the isolation of named networks drops, so that `--egress` and its exceptions do not matter. Pure. */
+/**
+ * Finds the connections that the isolation of named networks drops, regardless of `--egress` and its exceptions.
+ * Pure.
+ */
 import { cidrContains } from '../../../lib/net/cidr.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import { type ContainerNetworks, networkAt } from '../../catalog/container-networks.ts';
@@ -18,7 +21,7 @@ export function isIsolatedFrom(
   const source = networkAt(named, from);
   const destination = networkAt(named, to);
   if (source?.internal) return true;
-  // The gateways of other hosts are part of the network.
+  // An address in the sender's own network, such as another host's gateway, is not isolated.
   if (destination !== undefined) return destination !== source;
   return source !== undefined && sharedRanges.some((range) => cidrContains(range, to));
 }

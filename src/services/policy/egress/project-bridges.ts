@@ -22,7 +22,7 @@ export const projectBridge = object({
 export type ProjectBridge = Parsed<typeof projectBridge>;
 
 export interface ConfinedBridge extends ProjectBridge {
-  /** The network that lists its project. */
+  /** The named network whose `--egress-projects` lists the bridge's project. */
   readonly network: NamedNetwork;
 }
 
@@ -34,9 +34,9 @@ export function ownerOf({ labels }: Described): string | null {
 }
 
 /**
- * A network as a project's bridge; null unless a project owns the network and Docker has named its bridge.
- * Docker adopts an existing bridge of any other name, and confining one that leads to the LAN would lock
- * everybody out of the host.
+ * Describes a Docker network as a project's bridge; null unless a Compose project owns the network and Docker
+ * generated the bridge's name. A name that the user chose may be that of an existing bridge, which Docker adopts.
+ * Confining a bridge that leads to the LAN would lock everybody out of the host.
  */
 export function asProjectBridge(network: Described): ProjectBridge | null {
   const { device, subnets, options } = network;
@@ -45,7 +45,7 @@ export function asProjectBridge(network: Described): ProjectBridge | null {
   return unlessMalformed(() => projectBridge({ device, project, subnets })) ?? null;
 }
 
-/** The network whose limit, or audit, extends to a project. */
+/** The named network whose egress limit or audit also applies to `project`, through `--egress-projects`. */
 export function listingNetwork(
   networks: readonly NamedNetwork[],
   project: string | null,
@@ -64,7 +64,10 @@ export function confinedBridges(
   });
 }
 
-/** Whether the egress table covers a network: it has an `--egress` limit, and has had an audit or a project list. */
+/**
+ * Whether the egress table covers a network: it has an `--egress` limit and a project list, even an empty one.
+ * Starting an audit adds an empty list.
+ */
 export function isRecorded(network: NamedNetwork): boolean {
   return limitsEgress(network) && network.egressProjects !== undefined && !isRemoved(network);
 }
