@@ -47,7 +47,8 @@ export function findFaults(reports: readonly HostReport[]): readonly Fault[] {
   const silent = reports.filter(({ problems }) => problems === null).map(({ name }) => name);
   const broken = reports.flatMap(({ name, problems }) => (problems ?? []).flatMap(brokenPaths(name)));
   const pathFaults = causesOfBrokenPaths(broken, silent);
-  // One host may notice a consequence before it notices the cause that another host already reports.
+  // Match each host's problems against the causes that all hosts report, because a host may notice a consequence before
+  // it notices the cause.
   const causes = [...groupBy(broken, ({ to }) => to).values()].map(([{ problem }]) => problem);
   const others = sharedProblems(
     reports.map(({ name, problems }) => ({
@@ -119,7 +120,10 @@ function commonHost(paths: readonly BrokenPath[]): string {
   return [...ends.values()].reduce((most, same) => (same.length > most.length ? same : most))[0];
 }
 
-/** The most detailed report of these paths. A host examines only a few of its unreachable peers. */
+/**
+ * The most detailed report of these paths. Reports differ in detail because a host diagnoses only a few of its
+ * unreachable peers.
+ */
 function bestReport(paths: readonly BrokenPath[]): Pick<Problem, 'code' | 'severity' | 'text' | 'fix'> {
   const isExamined = ({ problem }: BrokenPath): boolean => traitsOf(problem).cause !== 'unexamined';
   const { text = '', fix = '' } = (paths.find(isExamined) ?? paths[0])?.problem ?? {};

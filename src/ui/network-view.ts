@@ -1,6 +1,7 @@
 /**
- * The document behind the web UI's hosts and faults: the whole network, small enough for 500 hosts. Pure. Hosts are referred to
- * by their index in `hosts`, and the paths from one host to all others are a string with a letter for each.
+ * Builds the data for the web UI's views of hosts and faults. It covers the whole network, and stays small at 500
+ * hosts: hosts are referred to by their index in `hosts`, and the paths from one host to all others are a string with a
+ * letter for each. Pure.
  */
 import type {
   ConfigHistoryEntry,
@@ -42,7 +43,7 @@ export interface HostView {
   readonly paths: string;
   /** The measurements of this host's path to each host; null in a network that is too large for the map. */
   readonly links: readonly (LinkView | null)[] | null;
-  /** The name of the relay for each host, by its index, that this host reaches through one. */
+  /** The relay's name for each peer that this host reaches through a relay, keyed by the peer's index in `hosts`. */
   readonly relays: Readonly<Record<number, string>>;
 }
 

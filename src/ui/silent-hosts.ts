@@ -6,7 +6,10 @@ type AskHost = (id: string) => Promise<HostAnswer>;
 /** The most background requests at once. Each holds a connection to the agent until its timeout. */
 const BACKGROUND_MAX = 16;
 
-/** Wraps `ask`: a host that did not respond last time is reported as silent at once, and is asked in the background. */
+/**
+ * Wraps `ask` so that a host that did not respond last time is reported as `silent` at once, and is queried again in
+ * the background.
+ */
 export function withoutWaitingForSilent(ask: AskHost): AskHost {
   const silent = new Set<string>();
   const pending = new Set<string>();

@@ -46,7 +46,7 @@ function update(element: HTMLElement, spec: ElementSpec): void {
   specs.set(element, spec);
   for (const name in before) if (!(name in spec.attributes)) set(element, name, null);
   for (const name in attributes) if (attributes[name] !== before[name]) set(element, name, attributes[name]);
-  // The content security policy forbids the attribute `style`, but allows this.
+  // The content security policy forbids the attribute `style`, but allows `style.setProperty`.
   for (const [name, value] of Object.entries(style))
     if (value !== before.style?.[name]) element.style.setProperty(name, value);
   render(element, spec.children);

@@ -36,12 +36,12 @@ const NO_APPLICATIONS = describeCluster({
 let route = parseRoute(location.hash);
 let network: NetworkView | null = null;
 let cluster: Cluster | null = null;
-/** Why a document cannot be read now, by its name. Its last version stays on the page. */
+/** The current failure of each polled resource (`view`, `applications`). The resource's last data stays on the page. */
 const failures = new Map<string, Failure>();
 const layouts = new Map<string, Layout>();
 let folding = ALL_FOLDED;
 
-/** The state of the details that are open. */
+/** The state of the open details panel. */
 interface Opened {
   host: Screen['host'];
   results: Screen['results'];
@@ -71,7 +71,7 @@ function draw(): void {
     isReady &&
       h('div', { class: failures.has('view') ? 'view outdated' : 'view' }, alerts(screen), view(screen)),
   ]);
-  // A row that changes its place loses the focus.
+  // Restore the focus, which a row loses when rendering moves it.
   if (focused instanceof HTMLElement && focused !== document.activeElement)
     focused.focus({ preventScroll: true });
   render(panel, isReady && details(screen));
@@ -107,7 +107,10 @@ function currentScreen(): Screen | null {
   };
 }
 
-/** Starts what newly opened details need: the focus, their box in view, the status of their host, and `why` for a failing flow. */
+/**
+ * Sets up a newly opened details panel: focuses it, scrolls the selected box into view, polls the host's status, and
+ * runs `why` for a failing flow.
+ */
 function serveDetails({ network, cluster }: Screen): void {
   const mine = opened;
   if (!mine.hasFocused) {

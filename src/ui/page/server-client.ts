@@ -1,4 +1,4 @@
-/** The page's requests to `tsflannel ui`. The server reads from the agents only while one of them is open. */
+/** The web UI's requests to `tsflannel ui`. The server reads from the agents only while a request is open. */
 import type { UserError } from '../../lib/errors.ts';
 
 export type Failure = Pick<UserError, 'text' | 'fix'>;

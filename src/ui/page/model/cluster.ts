@@ -35,7 +35,10 @@ export function describeCluster({ connections, ...document }: Applications): Clu
   };
 }
 
-/** The containers to show, with `isMissed` if others fail to reach them. Removed ones are shown while that lasts. */
+/**
+ * The containers to show, with `isMissed` if clients fail to reach them. A removed container is included while
+ * connections to it fail.
+ */
 function ratedContainers(document: Applications): readonly RatedContainer[] {
   const { containers, connections, removed = [], services = [] } = document;
   const servers = connections.filter(isFailing).map(({ server }) => server);
@@ -56,8 +59,8 @@ function ratedContainers(document: Applications): readonly RatedContainer[] {
 }
 
 /**
- * Whether the server's host is unavailable, and the client is on another host. Such a connection counts
- * before it fails, because a client with a connection pool may make no new attempt for minutes.
+ * Whether the server's host is unavailable, and the client is on another host. Such a connection counts as broken
+ * even before it fails, because a client with a connection pool may make no new attempt for minutes.
  */
 function isCutAtServer({ client, server, unavailableHost: host }: Connection): boolean {
   return host !== undefined && host.id === server.node?.id && host.id !== client.node?.id;

@@ -69,7 +69,7 @@ export function flowsToTarget(flow: Flow, all: readonly Flow[]): readonly Flow[]
   return all.filter((each) => each.client.key === flow.client.key && targetName(each) === targetName(flow));
 }
 
-/** `db:5432,9187` for flows with one target; only the name if they are failed lookups. */
+/** The label for flows with one target, such as `db:5432,9187`; only the name if they are all failed lookups. */
 export function targetText(serverName: string, flows: readonly Flow[]): string {
   const name = flows[0]?.via ?? serverName;
   const ports = distinct(flows.flatMap(({ outcome, port }) => (outcome === 'unresolved' ? [] : port)));
@@ -91,7 +91,8 @@ export function groupFlows(
     const service = serviceOf.get(endKey(end) || (end.address ?? ''));
     if (service !== undefined) return { key: service.key, name: service.name, kind, service };
     const name = kind === 'external' ? 'External' : endName(end);
-    // Such a party gets separate nodes as a client and as a server, so that a map reads from left to right.
+    // A party that is not a service gets separate keys as a client and as a server, so that the map reads from left
+    // to right.
     return { key: `${kind}-${side}:${name}`, name, kind, service: null, isGone: isGone(connection, side) };
   };
   const hasEnded = (connection: Connection, side: 'client' | 'server'): boolean => {
@@ -102,8 +103,9 @@ export function groupFlows(
   const described = connections.map((connection) => {
     const [client, server] = [partyOf(connection, 'client'), partyOf(connection, 'server')];
     const [port, { protocol, outcome }] = [portText(connection), connection];
-    // A service named like its server counts as the server. On the server's host Docker resolves that name
-    // itself, so only some of the clients use the service address.
+    // Ignore the service address if the service has the server's name, so that all clients count as connecting to
+    // the server. On the server's host Docker resolves that name itself, so only some clients use the service
+    // address.
     const via = connection.service === server.name.toLowerCase() ? null : (connection.service ?? null);
     return {
       key: `${client.key} ${serverKey({ server, via })} ${port} ${outcome}`,
@@ -149,8 +151,8 @@ export function fullName({ name, service }: Pick<Party, 'name' | 'service'>): st
 }
 
 /**
- * The arguments of `why` for the latest attempt of a flow. It runs on the client's host. A connection that was not routed
- * by the cluster, from outside or to a published port, is examined on the server's host instead.
+ * The arguments of `why` for the latest connection of a flow. `why` runs on the client's host, or on the server's
+ * host if the cluster did not route the connection: it came from outside, or went to a published port.
  */
 export function whyQuery(flow: Flow): { q: string; host: string; from: string } {
   const { client, server, protocol, port, publishedPort, lookup } = flow.connections.reduce((latest, each) =>
@@ -162,7 +164,7 @@ export function whyQuery(flow: Flow): { q: string; host: string; from: string } 
   const from = flow.client.service?.containers
     .flatMap(({ networks }) => networks.flatMap(({ kind, addresses }) => (kind === 'local' ? [] : addresses)))
     .find((each) => origin !== null && each === client.address);
-  // A lookup needs its client, so the client is given by name: a stopped one has no address.
+  // For a failed DNS lookup, `why` needs the client. Give it by name, because a stopped container has no address.
   const clientName = lookup === undefined ? '' : `${client.name}.${client.node?.name}`;
   return {
     q: lookup ?? (protocol === 'tcp' ? withPort : address),

@@ -24,7 +24,7 @@ export interface Row {
 
 export const ALL_FOLDED: Folding = { chosen: new Map(), automatic: new Set() };
 
-/** Unfolds the applications with a fault, the first one when the view opens, and the only result of a search. */
+/** Unfolds each application with a fault, the first application when the view opens, and a search's only result. */
 export function unfoldNotable(folding: Folding, rows: readonly Row[]): Folding {
   const showsFirst = folding.automatic.size === 0 || rows.length === 1;
   const notable = rows.filter(

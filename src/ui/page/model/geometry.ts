@@ -1,4 +1,4 @@
-/** The sizes on a map, and the curves of its lines. Pure. */
+/** The dimensions of the web UI's service map, and the curves of its lines. Pure. */
 
 export interface Point {
   readonly x: number;
@@ -23,12 +23,15 @@ const PORT_PITCH = 22;
 /** The room in which a line turns, and its distance from a box that it passes. */
 const [TURN, CLEARANCE] = [22, 10];
 
-/** How far below the middle of a box the label of its port number `place` is. */
+/** How far below the middle of a box the port label with the index `place` is, if the box has `ports` labels. */
 export function portOffset(place: number, ports: number): number {
   return (place - (ports - 1) / 2) * PORT_PITCH;
 }
 
-/** The SVG path from a client through the lanes to a port of a server. Peers are joined at their common port. */
+/**
+ * The SVG path from a client to a port of a server. `lanes` are the gaps through which it crosses other columns.
+ * Peers are joined at their common port.
+ */
 export function linePath(from: End, to: End, lanes: readonly Point[]): string {
   const portOf = ({ x, y, offset }: End): Point => ({
     x: x - PORT_WIDTH,
@@ -44,7 +47,7 @@ export function linePath(from: End, to: End, lanes: readonly Point[]): string {
   const passes = lanes.flatMap(({ x, y }) => [x - reach, x + reach].map((each) => ({ x: each, y })));
   if (to.x > from.x)
     return through([{ x: from.x + NODE_WIDTH, y: from.y + NODE_HEIGHT / 2 }, ...passes, end]);
-  // A line that leads back passes below its server.
+  // A line that runs from right to left passes below its server.
   const below = { x: to.x + NODE_WIDTH, y: to.stackEnd + CLEARANCE };
   return `${through([corner, { ...corner, x: from.x - PORT_WIDTH }, ...passes, below])}H${end.x}${turn(below.y, end)}`;
 }

@@ -22,8 +22,8 @@ export function goneTest({
     const { kind, node, name } = connection[side];
     if (kind !== 'container' || node === null) return false;
     if (name !== null) return removedKeys.has(containerKey({ node, name }));
-    // An unnamed end may be a job that ended before the agent saw it. Outside named networks it may be another
-    // runtime's container.
+    // A container without a name may be a job that ended before the agent saw it. It counts as gone only on a named
+    // network, because elsewhere it may belong to another runtime.
     const { client, server, outcome, publishedPort } = connection;
     const isOnNamedNetwork =
       publishedPort === null && [client, server].some(({ address }) => onNamedNetworks.has(address));

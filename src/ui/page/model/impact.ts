@@ -9,7 +9,7 @@ import { type Condition, containerCondition } from './health.ts';
 import { hostsOf, type Service } from './services.ts';
 import { count, distinct } from './words.ts';
 
-/** The services on the fault's hosts, and those whose connections lead there or use its paths. */
+/** The services that run on the fault's hosts, and the services whose connections the fault interrupts. */
 export function affectedServices({ impact }: Fault, { services, flows }: Cluster): readonly Service[] {
   const hosts = new Set('hosts' in impact ? impact.hosts : []);
   const residents = services.filter(({ containers }) => containers.some(({ node }) => hosts.has(node.name)));
@@ -22,11 +22,11 @@ export function affectedServices({ impact }: Fault, { services, flows }: Cluster
 
 /** Whether a fault interrupts a connection, including one that conntrack still lists as established. */
 function cuts(impact: Impact, { client, server, outcome, unavailableHost }: Connection, flow: Flow): boolean {
-  // A drop between networks has a cause of its own.
+  // A connection dropped between networks has a cause of its own, so no fault explains it.
   if (outcome === 'dropped') return false;
   if (impact.kind === 'down') {
     if (unavailableHost && impact.hosts.includes(unavailableHost.name)) return true;
-    // A host that shuts down refuses connections first, and leaves its services without a replica.
+    // Refused connections and services without a replica count too, because a host that shuts down causes both.
     const hosts = server.node ? [server.node.name] : hostsOf(flow.server.service?.containers ?? []);
     return hosts.length > 0 && hosts.every((name) => impact.hosts.includes(name));
   }

@@ -15,7 +15,7 @@ export interface Link {
 export interface Layout {
   readonly width: number;
   readonly height: number;
-  /** The nodes that have or had a link. */
+  /** The position of each node that has or had a link. */
   readonly places: ReadonlyMap<string, Place>;
   /**
    * The links by `linkKey`. `lanes` are the middles of the gaps through which a link passes other columns.
@@ -84,8 +84,8 @@ export function layOut(nodes: readonly string[], current: readonly Link[], befor
 }
 
 /**
- * The key of the stack that a node is drawn in: peers such as etcd-1 and etcd-2 share one. The name decides,
- * because connections change in an outage.
+ * The key of the stack that a node is drawn in: peers such as etcd-1 and etcd-2 share one. Nodes are grouped by name,
+ * not by their connections, because those change in an outage.
  */
 function stackOf(node: string): string {
   return node.replace(/\d+$/, '#');

@@ -2,7 +2,10 @@
 
 const FIELDS = ['q', 'network', 'app', 'host', 'container', 'service', 'flow'] as const;
 
-/** `q`, `network` and `app` filter the view. One of the other fields names the open details. '' stands for none. */
+/**
+ * The state of the web UI. `q`, `network` and `app` filter the view. `host`, `container`, `service` or `flow` names
+ * the item whose details are open. An unset field is ''.
+ */
 export type Route = { readonly view: 'applications' | 'hosts' } & Readonly<
   Record<(typeof FIELDS)[number], string>
 >;

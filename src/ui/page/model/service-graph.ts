@@ -13,7 +13,7 @@ const FLOWS_MAX = 90;
 /** The most port labels that fit beside a node. */
 const PORTS_MAX = 3;
 
-/** The label of one or more ports of a server, at which the lines of their flows end. */
+/** A label on the map for one or more ports of a server. The lines of the flows to these ports end at the label. */
 export interface Port {
   readonly text: string;
   readonly flows: readonly [Flow, ...Flow[]];

@@ -35,7 +35,7 @@ export function containersOf(services: readonly Service[]): readonly Container[]
   return services.flatMap(({ containers }) => containers);
 }
 
-/** What the page calls these services. "Service" alone means a service address in all commands. */
+/** The web UI's label for these services. It avoids plain "Service", which in all commands means a service address. */
 export function serviceKind(services: readonly Service[]): 'Compose service' | 'Container' {
   return services.some(isComposeService) ? 'Compose service' : 'Container';
 }

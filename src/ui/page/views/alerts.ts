@@ -1,4 +1,7 @@
-/** What is broken, above every view: each fault with the services that it affects, and the other failing connections. */
+/**
+ * The alerts shown above every view: each fault with the services that it affects, and the failing connections that
+ * no fault explains.
+ */
 
 import { groupBy } from '../../../lib/collections/group-by.ts';
 import type { Fault } from '../../faults.ts';

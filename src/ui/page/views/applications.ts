@@ -181,7 +181,9 @@ function applicationSection(
   );
 }
 
-/** Says that lines may be missing between these services, where, and how to see them. */
+/**
+ * A note that names the hosts whose internal connections between these services are not shown, and how to show them.
+ */
 function bridgeNote({ cluster }: Screen, services: readonly Service[]): Content {
   const hosts = hostsHidingTraffic(cluster, containersOf(services));
   if (hosts.length === 0) return null;
@@ -212,7 +214,7 @@ function serviceTable({ route, cluster }: Screen, services: readonly Service[], 
     ...groupBy(worstFirst(flowsOf(service)), targetName).values(),
   ];
   const byHealth = services.toSorted((a, b) => rank(a.condition.tone) - rank(b.condition.tone));
-  // Rows keep their places, unless the table is so long that its end is cut off.
+  // Sort by health only if the table is so long that its end is cut off. Otherwise rows keep their order.
   return table(services.length > 50 ? byHealth : services, ({ key }) => key, [
     {
       title: serviceKind(services),
@@ -245,7 +247,7 @@ function serviceTable({ route, cluster }: Screen, services: readonly Service[], 
   ]);
 }
 
-/** Says where the picture is incomplete. */
+/** A footer that lists why containers or connections may be missing from the view. */
 function blindSpots({ cluster: { hosts, truncated, restricted } }: Screen): Content {
   const warnings = hosts.flatMap(({ name, state, warnings }) =>
     (state === 'old' ? ['This version reports no connections. Upgrade it.'] : warnings).map((text) => ({

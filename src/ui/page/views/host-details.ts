@@ -61,7 +61,10 @@ export function hostDetails(
   ];
 }
 
-/** The paths from the host whose status is loaded to some of its peers. */
+/**
+ * The "Paths" section: the network paths from the host in the open details view to the peers that `isWanted`
+ * selects.
+ */
 export function paths({ route, host }: Screen, isWanted: (peer: PeerStatus) => boolean): Content {
   if (host === null) return null;
   if ('failure' in host) return section('Paths', note('warn', host.failure));

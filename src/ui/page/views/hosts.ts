@@ -1,4 +1,7 @@
-/** The second view: hosts, the paths between them, and named networks. Raft and the address pool are folded away. */
+/**
+ * The web UI's view of hosts, the paths between them, and named networks. The sections on Raft and the address pool
+ * are collapsed.
+ */
 import { groupBy } from '../../../lib/collections/group-by.ts';
 import type { HostView, NetworkView } from '../../network-view.ts';
 import { MAP_HOSTS_MAX } from '../../path-letters.ts';

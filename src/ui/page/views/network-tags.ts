@@ -13,7 +13,8 @@ export function networkTags(
   const attached = containersOf(services).flatMap((container) => container.networks);
   const tags = networks.map((name) => {
     const [network, ...namesakes] = named.filter((each) => each.name === name);
-    // A local network, or one that is being removed, can have the same name without the restrictions.
+    // Show no restrictions for an ambiguous name: a local network, or one that is being removed, can have the same
+    // name without the restrictions.
     const isAmbiguous =
       namesakes.length > 0 || attached.some((each) => each.name === name && each.kind !== 'named');
     return { name, restrictions: network === undefined || isAmbiguous ? '' : restrictionText(network) };

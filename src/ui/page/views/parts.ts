@@ -9,7 +9,7 @@ import { containerKey, type Service } from '../model/services.ts';
 import { timeText } from '../model/words.ts';
 import type { Failure } from '../server-client.ts';
 
-/** The icon of a tone. Without `label` it is decoration beside a text that says the same. */
+/** The status icon for `tone`. Without `label` it is decorative, for use beside a text that gives the status. */
 export function mark(tone: Tone, label: string | null = null): Content {
   return h('i', { class: `mark ${tone}`, role: label && 'img', 'aria-label': label, title: label });
 }

@@ -17,7 +17,7 @@ import type { Screen } from './screen.ts';
 const CARD_INSET = 44;
 /** A map that is too wide shrinks to this scale, and then scrolls. */
 const ZOOM_MIN = 0.7;
-/** The room in a box beside its name, and the mean width of a letter. */
+/** The width of a box that its name cannot use, and the mean width of a letter, in pixels. */
 const [NODE_PADDING, LETTER_WIDTH] = [26, 7.5];
 const KIND_WORDS = { external: 'other addresses', host: 'host', container: 'unknown container' } as const;
 
