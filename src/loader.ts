@@ -32,8 +32,8 @@ const vm: typeof import('node:vm') = require('node:vm');
 const PROGRAM = `${import.meta.dirname}/program.cjs`;
 const CACHE_DIRECTORY = `${import.meta.dirname}/compile-cache`;
 /**
- * The path of the cache of every function, for this V8 version, V8 flags and processor. The file holds V8's data,
- * then a checksum.
+ * The path of the cache with every function compiled, specific to the V8 version, V8 flags and processor. The file
+ * holds V8's data, then a checksum.
  */
 const FULL_CACHE = `${CACHE_DIRECTORY}/${process.version}-${v8.cachedDataVersionTag()}`;
 /**
@@ -56,7 +56,7 @@ function load(source: Buffer): Script {
   const path = process.argv.some((word) => AGENT_COMMANDS.includes(word)) ? FULL_CACHE : LAZY_CACHE;
   const cachedData = readCache(path, source);
   if (cachedData !== undefined) return compile(source, cachedData);
-  // Any command fills both caches, because the service may not write to the folder.
+  // Any command fills both caches, because the agent's service may lack write access to the folder.
   for (const each of [FULL_CACHE, LAZY_CACHE])
     if (readCache(each, source) === undefined) writeCache(each, source);
   return compile(source, readCache(path, source));
