@@ -3,6 +3,7 @@
  * added to `COMMANDS`.
  */
 import { Command, CommanderError, Option, type OutputConfiguration } from 'commander';
+import { unlessStalled } from '../lib/async/stall.ts';
 import { EXIT, type ExitCode } from '../lib/errors.ts';
 import { programVersion } from '../lib/program/version.ts';
 import {
@@ -142,7 +143,7 @@ export async function execute(typed: readonly string[], deps: CliDeps): Promise<
     outputError: () => undefined, // the error is thrown as well, and printed below
   });
   try {
-    await program.parseAsync(argv, { from: 'user' }).catch(ignorePrintedHelp);
+    await unlessStalled(program.parseAsync(argv, { from: 'user' })).catch(ignorePrintedHelp);
     await output.delivered();
     return exitCode;
   } catch (error) {

@@ -37,6 +37,7 @@ async function launch<R extends Ready>(answer: R): Promise<Running<R>> {
   if (mode === 'locked')
     throw TsflannelError.of('directory-in-use', EXIT.conflict, 'The data directory is in use.', 'Stop it.');
   if (mode === 'die') process.exit(42);
+  if (mode === 'stall') await new Promise(() => undefined);
   if (mode === 'hang') await new Promise((resolve) => setTimeout(resolve, 600_000));
   return start(answer);
 }

@@ -169,6 +169,15 @@ describe('the output of a command', { timeout: PROCESS_TIMEOUT_MS }, () => {
   });
 });
 
+describe('a command that waits for something that can never happen', { timeout: PROCESS_TIMEOUT_MS }, () => {
+  test('exits 1 with an error, also in JSON', async () => {
+    const { code, stdout } = await run(['agent', '--json'], { FAKE_AGENT: 'stall' });
+    expect(code).toBe(1);
+    expect(JSON.parse(stdout).error).toMatchObject({ code: 'internal' });
+    expect(stdout).toContain('ended with its work unfinished');
+  });
+});
+
 describe('an agent in the foreground', { timeout: PROCESS_TIMEOUT_MS }, () => {
   test('hides a command-line token from the process list', async () => {
     const child = begin(['join', token, '10.0.0.1', '--iface', 'eth0']);
