@@ -57,7 +57,7 @@ function docker0Steps(docker: Runtime, hasSystemd: boolean): readonly string[] {
       '  tsflannel docker-opts --format json',
     ];
   if (hasSystemd)
-    return [`${asWithFlannel}:`, `  ${INSTALL_DROP_IN}\n  systemctl daemon-reload && ${docker.restart}`];
+    return [`${asWithFlannel}:`, `  ${INSTALL_DROP_IN} &&\n  systemctl daemon-reload && ${docker.restart}`];
   return [
     `${asWithFlannel}. Stop Docker, and start it with:`,
     '  opts=$(tsflannel docker-opts) && dockerd $opts',

@@ -15,7 +15,7 @@ test.each([
     DOCKER,
     true,
     [
-      'tsflannel docker-opts --format dropin --apply',
+      'tsflannel docker-opts --format dropin --apply &&',
       'systemctl daemon-reload && systemctl restart docker',
       NETWORK,
     ],
