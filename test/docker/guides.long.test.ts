@@ -213,6 +213,7 @@ describe('the guides in sequence', () => {
   });
 
   step('access: a container and a host back up the database, and an SSH tunnel reaches it', async () => {
+    await follow('access.md', 'postgres:17 pg_dump');
     await follow('access.md', 'pg_restore');
     await follow('access.md', '--host-access');
     const backUp = (words: string): string =>
