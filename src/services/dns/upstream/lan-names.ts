@@ -48,7 +48,7 @@ export class LanNames {
 
   /** Records a `Shadow` if the resolver has an address for `name`, by itself or in one of the search domains. */
   async checkName(resolver: Resolver, name: string, searchDomains: readonly string[]): Promise<void> {
-    if (this.#checks.get(keyOf(resolver, name)) !== undefined) return;
+    if (this.#currentCheck(resolver, name) !== undefined) return;
     if (await this.#check(resolver, name)) return void this.#shadows.set(name, { name, lanName: name });
     const found = await Promise.all(searchDomains.map((domain) => this.#isIn(resolver, name, domain)));
     const domain = searchDomains[found.indexOf(true)];
@@ -77,13 +77,19 @@ export class LanNames {
   }
 
   async #check(resolver: Resolver, pattern: string): Promise<boolean | null> {
-    const known = this.#checks.get(keyOf(resolver, pattern));
-    if (known !== undefined && performance.now() < known.retryAtMs) return await known.result;
+    const known = this.#currentCheck(resolver, pattern);
+    if (known !== undefined) return await known.result;
     const check: Check = { result: this.#ask(resolver, pattern), retryAtMs: Number.POSITIVE_INFINITY };
     this.#checks.set(keyOf(resolver, pattern), check);
     const result = await check.result;
     if (result === null) check.retryAtMs = performance.now() + RETRY_MS;
     return result;
+  }
+
+  /** The running or cached check of a pattern; undefined if there is none, or if a failed check is due for a retry. */
+  #currentCheck(resolver: Resolver, pattern: string): Check | undefined {
+    const check = this.#checks.get(keyOf(resolver, pattern));
+    return check !== undefined && performance.now() < check.retryAtMs ? check : undefined;
   }
 
   async #ask(resolver: Resolver, pattern: string): Promise<boolean | null> {
