@@ -3,7 +3,7 @@
  * kernel. Configuration files would not tell which zone an interface is in, nor whether they have been loaded. Pure.
  */
 import type { ClosedPorts, Obstacle, Opening, Port } from '../../api/problems/closed-ports.ts';
-import { type Drop, findDrops, type Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
+import { certainDrops, type Drop, type Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
 import type { Packet } from '../../dataplane/firewall/inspection/packet-match.ts';
 import { EXTERNAL_HOST } from '../../dataplane/firewall/inspection/samples.ts';
 import { groupBy } from '../../lib/collections/group-by.ts';
@@ -92,7 +92,7 @@ function closuresOf(inbound: InboundTraffic, port: Port, facts: FirewallFacts): 
     const from = link !== undefined && cidrContains(link, ip) ? link : range;
     const byIface = ifaces.map((iface) => {
       const packet: Packet = { ...port, src: ip, dst: to, in: iface, out: null, state: 'new' };
-      const drops = certainDrops(rules, packet).filter(
+      const drops = certainDrops(rules, 'input', packet).filter(
         (drop) => !(isAlone && isOpenToChosenHosts(rules, drop, packet)),
       );
       const dropped = drops
@@ -119,21 +119,12 @@ function isSharedLink(subnet: Cidr, own: Ip): boolean {
 }
 
 /**
- * The rules that certainly drop an incoming packet. Each is listed once, although the default variant of
- * iptables is read under two names.
- */
-function certainDrops(rules: Ruleset, packet: Packet): readonly Drop[] {
-  const drops = findDrops(rules, ['input'], packet).filter(({ isCertain }) => isCertain);
-  return [...groupBy(drops, ({ rule }) => rule).values()].map(([first]) => first);
-}
-
-/**
  * Whether a rule drops whatever was not accepted before. A drop that names the port or the sender is deliberate, and so
  * is not reported.
  */
 function dropsByDefault(rules: Ruleset, rule: string, packet: Packet): boolean {
   const unrelated = { ...packet, src: EXTERNAL_HOST[ipFamily(packet.dst)], port: UNUSED_PORT };
-  return certainDrops(rules, unrelated).some((drop) => drop.rule === rule);
+  return certainDrops(rules, 'input', unrelated).some((drop) => drop.rule === rule);
 }
 
 /**
@@ -157,7 +148,7 @@ function admittedSources(rules: Ruleset, drop: Drop, packet: Packet): readonly I
 
 /** Whether the table that contains the given drop rule also drops `packet`. */
 function isDroppedAlike(rules: Ruleset, { base }: Drop, packet: Packet): boolean {
-  return certainDrops(rules, packet).some((drop) => drop.base.label === base.label);
+  return certainDrops(rules, 'input', packet).some((drop) => drop.base.label === base.label);
 }
 
 function openingsOf(closures: readonly Closure[]): readonly Opening[] {

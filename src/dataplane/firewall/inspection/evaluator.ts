@@ -126,6 +126,12 @@ export function findDrops(ruleset: Ruleset, hooks: readonly Hook[], packet: Pack
   return drops.map((drop) => ({ ...drop, isCertain: false, undecided: [...untracking, ...drop.undecided] }));
 }
 
+/** The rules that certainly drop a packet in a hook. Each is listed once, although the default iptables is read twice. */
+export function certainDrops(ruleset: Ruleset, hook: Hook, packet: Packet): readonly Drop[] {
+  const drops = findDrops(ruleset, [hook], packet).filter(({ isCertain }) => isCertain);
+  return drops.filter((drop) => drop === drops.find(({ rule }) => rule === drop.rule));
+}
+
 function isNotrack({ action, text }: ForeignRule): boolean {
   return action.kind === 'continue' && /\bnotrack\b/i.test(text);
 }

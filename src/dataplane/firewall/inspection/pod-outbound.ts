@@ -9,7 +9,7 @@ import type { BridgeRange } from '../../../lib/net/bridges.ts';
 import { cidrCovers } from '../../../lib/net/cidr.ts';
 import { uplinksOf } from '../../../lib/net/uplinks.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf } from '../rules/config.ts';
-import { type Drop, findDrops, type Ruleset } from './evaluator.ts';
+import { certainDrops, type Drop, type Ruleset } from './evaluator.ts';
 import { firewalldChains, rangeSteps } from './firewalld-steps.ts';
 import type { Packet } from './packet-match.ts';
 import { ACCEPTED_MARKS, anyPodIn, EXTERNAL_HOST } from './samples.ts';
@@ -41,10 +41,10 @@ export function podOutboundDrops(
     state: 'new',
     unsetMark: ACCEPTED_MARKS,
   };
-  const requestDrops = certainDrops(rules, request);
-  const drops = requestDrops.length > 0 ? requestDrops : certainDrops(rules, replyTo(request));
+  const requestDrops = certainDrops(rules, 'forward', request);
+  const drops = requestDrops.length > 0 ? requestDrops : certainDrops(rules, 'forward', replyTo(request));
   // A rule that drops the pods' request, but not the same request from another sender, is probably intended.
-  const generalDrops = certainDrops(rules, { ...request, src: server, in: 'other' });
+  const generalDrops = certainDrops(rules, 'forward', { ...request, src: server, in: 'other' });
   const isIntended = ({ rule, place }: Drop): boolean =>
     requestDrops.length > 0 && place.index !== null && !generalDrops.some((drop) => drop.rule === rule);
   // If some drops are intended, report only those: opening the other chains would not help.
@@ -75,13 +75,4 @@ function replyTo(request: Packet): Packet {
     state: 'established',
     isMasqueraded: true,
   };
-}
-
-/**
- * The rules that certainly drop a forwarded packet. Each is listed once, although the default variant of
- * iptables is read twice.
- */
-function certainDrops(rules: Ruleset, packet: Packet): readonly Drop[] {
-  const drops = findDrops(rules, ['forward'], packet).filter(({ isCertain }) => isCertain);
-  return drops.filter((drop) => drop === drops.find(({ rule }) => rule === drop.rule));
 }
