@@ -123,8 +123,8 @@ class CaRotation {
   /**
    * Asks the other voters for the CA key. Returns `here` if one sends it, `lost` if all say that they do not have it, and
    * otherwise `elsewhere`. The key also counts as `lost` if a voter does not answer but this host has the key of an
-   * earlier CA, with which it can sign a new CA: waiting for that voter would block all joins. A new voter fetches an
-   * earlier CA's key from the others, because a self-signed CA would invalidate all tokens.
+   * earlier CA, with which it can sign a new CA: waiting for that voter would block all joins. A new voter also accepts
+   * an earlier CA's key. Without one it could create only a self-signed CA, which existing join tokens do not trust.
    */
   async #fetchKey(signal: AbortSignal): Promise<'here' | 'elsewhere' | 'lost'> {
     const { credentials, id, state } = this.#replica;

@@ -96,7 +96,8 @@ export const RANGE = { base: 0, mask: 8, bytes: 16 } as const;
 export const RANGES = 2;
 
 /**
- * The settings that the agent writes for the programs. `zero` is the key of every array that has one entry.
+ * The offsets of the settings that the agent writes for the programs. The field `zero` stays 0, so that a program can
+ * pass the settings' address as the lookup key of an array with one entry.
  */
 export const SETTINGS = {
   zero: 0,

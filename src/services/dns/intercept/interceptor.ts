@@ -173,8 +173,8 @@ export class Interceptor implements AsyncDisposable {
   }
 
   /**
-   * Closes the sockets. Unless another agent may follow, first tells the table to stop intercepting the names that may
-   * not be the cluster's.
+   * Closes the sockets. Unless systemd keeps the query socket for the next agent, first ends the heartbeat in the table,
+   * so that queries which the LAN's resolver could also answer go to that resolver at once.
    */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#heartbeat.close();

@@ -80,7 +80,7 @@ export class Responder {
     this.#carryOut(outcome, { query, question, sender: bestKnownSender(query, facts) });
   }
 
-  /** Tries again the queries that wait. To be called when Docker has been read, or the log has changed. */
+  /** Handles the held queries again. Call it when Docker has been read, or the cluster's containers have changed. */
   retry(): void {
     for (const query of this.#held.values()) this.handle(query);
   }

@@ -1,7 +1,7 @@
 /**
- * Resolves a short name to the stable address of the service with that name. A service may be named like its replicas'
- * Compose service. The name is first looked up as a container name, and only then are the containers replaced by their
- * service. So the label `io.tsflannel.service` never changes which application a client reaches. Pure.
+ * Resolves a short name such as `api` to the stable address of the load-balanced service with that name. The name is
+ * first looked up among containers, and only then are the results replaced by their service. So adding the label
+ * `io.tsflannel.service`, which defines such a service, never changes which application a client reaches. Pure.
  */
 import { isContested } from '../../catalog/services.ts';
 import type { Directory } from './directory.ts';
