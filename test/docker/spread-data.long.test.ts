@@ -65,6 +65,16 @@ test('a dry run and a missing --yes show what would move, and change nothing', a
     'directory',
     'volume',
   ]);
+  expect(move).toMatchObject({ from: 'a', services: ['db'] });
+  expect(move.mounts).toContainEqual({
+    service: 'db',
+    target: '/named',
+    kind: 'volume',
+    origin: 'shop_data',
+    destination: 'shop_data',
+    bytes: expect.any(Number),
+    keptAs: null,
+  });
   for (const { bytes } of move.mounts) expect(bytes).toBeGreaterThan(3_000_000);
   expect(move.staying).toEqual([
     { service: 'db', source: expect.stringContaining('db.conf'), reason: 'configuration' },
@@ -281,6 +291,17 @@ test('a missing external network is refused without downtime, and a copy that a 
   });
   await blog.shell('c', 'tsflannel spread c --data-from a --yes && docker compose down');
   expect((await blog.refusal('b', 'b --data-from a --yes')).text).toContain('db is placed on c');
+});
+
+test('a database in a single mounted file is refused without downtime', async () => {
+  const notes = new SpreadProject(host, 'notes');
+  notes.write({
+    services: { db: box(IDLE, { volumes: ['./notes.db:/notes.db'], stop_grace_period: '0s' }) },
+  });
+  await notes.shell('a', 'echo row >notes.db && docker compose up --detach');
+  const before = await startedAt('a', 'notes-db-1');
+  expect((await notes.refusal('b', 'b --data-from a --yes')).text).toContain('it is a single file');
+  expect(await startedAt('a', 'notes-db-1')).toBe(before);
 });
 
 test('services that share a volume move together, once their dependency spans hosts, and a killed one is named', async () => {
