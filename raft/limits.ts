@@ -224,7 +224,7 @@ export const HANDSHAKES_MAX = 16;
  */
 export const STREAM_AFFINITY_MS = 100;
 /**
- * Most log entries that compaction keeps behind the snapshot for a follower that lags but still responds. The limit may
+ * Most log entries that compaction keeps before the snapshot for a follower that lags but still responds. The limit may
  * be exceeded while the kept entries are smaller in total than the snapshot. A follower that is further behind gets the
  * snapshot.
  */

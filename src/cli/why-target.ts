@@ -153,7 +153,7 @@ async function examine(context: Context, question: Question, node?: string): Pro
   const { target, port, protocol, source, client, sender } = question;
   if (isSenderItself(question) || isGroupAddress(target)) return null;
   const from = senderAddress(question);
-  // Test on the sender's host, because a name may resolve to another address there than the expected one.
+  // A target name is resolved on the sender's host, where it may give an address other than `expected`.
   const isOnItsHost =
     client !== undefined && !parseIp(source ?? '') && (from !== null || usesHostNetwork(client));
   const senderId = isOnItsHost ? sender?.id : null;

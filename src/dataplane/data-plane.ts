@@ -159,8 +159,8 @@ export class DataPlane implements AsyncDisposable {
         try {
           await this.#cpu.charge(() => (isPeriodic ? pass.poll() : pass.run()));
         } finally {
-          // Let the probes start only now, because the VXLAN device and its routes wait for the firewall's ingress
-          // filter. Do so even if the pass failed, because the other routes need probes too.
+          // A large cluster's probes start only now, because the VXLAN device and its routes wait for the firewall's
+          // main table. Start them even if the pass failed, because the other routes need probes too.
           if (hasLeases) this.paths.noteRoutes();
         }
         // Call `onChange` even without a lease, because an agent whose subnet went to another host counts as ready.

@@ -47,7 +47,7 @@ export function findFaults(reports: readonly HostReport[]): readonly Fault[] {
   const silent = reports.filter(({ problems }) => problems === null).map(({ name }) => name);
   const broken = reports.flatMap(({ name, problems }) => (problems ?? []).flatMap(brokenPaths(name)));
   const pathFaults = causesOfBrokenPaths(broken, silent);
-  // Match each host's problems against the causes that all hosts report, because a host may notice a consequence before
+  // Match each host's problems against the causes that any host reports, because a host may notice a consequence before
   // it notices the cause.
   const causes = [...groupBy(broken, ({ to }) => to).values()].map(([{ problem }]) => problem);
   const others = sharedProblems(

@@ -200,8 +200,8 @@ export class ClusterMember implements Querier {
   #followInterface(): void {
     this.#copyCheck.update();
     const { state } = this.#copyCheck;
-    // Keep the network disabled during the check: a clone that used the original's lease would draw the original's
-    // packets into its own tunnels.
+    // Keep the network disabled during the check's first round: a clone that used the original's lease would draw the
+    // original's packets into its own tunnels.
     this.#options.network.setEnabled(state !== 'checking');
     if (state !== 'passed') return;
 

@@ -92,8 +92,8 @@ export async function openNodeResources(
     last: { iface: null, addresses: [] },
   };
   const hasFlannelChains = record?.hasFlannelChains === true;
-  // If --ip-masq was not dropped until after the takeover, keep flannel's nftables tables, because older pods may
-  // depend on their masquerading.
+  // Keep flannel's nftables tables if --ip-masq is not given. The option may have been dropped only after the takeover,
+  // and older pods may then depend on the tables' masquerading.
   const isMasqueradeUnset = !options.ipMasq && !isMasqueradeOff;
   const keepsFlannelLeftovers = settings.keepsFlannelRules && hasFlannelChains && isMasqueradeUnset;
   const restricted = await withoutReadOnlySysctls(system);

@@ -70,9 +70,9 @@ export async function requireNoFlanneld(files: HostFiles): Promise<void> {
 }
 
 /**
- * Throws TsflannelError (exit 7) if flannel encrypted traffic on this host, and `config` has no encryption. The
- * evidence is flannel's key file or its IPsec policies. Skipped if this host has a lease already, or the cluster has
- * leases imported from flannel.
+ * Throws TsflannelError (exit 7) if flannel encrypted traffic on this host, and `config` does not encrypt all traffic.
+ * The evidence is flannel's key file or its IPsec policies. Skipped with `AllowUnencrypted`, if this host has a lease
+ * already, or if the cluster has leases imported from flannel.
  */
 export async function requireKeptEncryption(
   system: System,

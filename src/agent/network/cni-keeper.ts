@@ -157,7 +157,7 @@ export class CniKeeper {
     const { root, dataPlane, readSettings } = this.#options;
     const previous = this.#settings;
     this.#settings = await readSettings().catch((error: unknown) => {
-      // Keep masquerading if the settings cannot be read, so that running pods are not cut off.
+      // Turn masquerading on if the settings cannot be read, so that running pods are not cut off.
       if (this.use !== 'none') dataPlane.setPodMasquerade(true);
       throw error;
     });

@@ -123,8 +123,8 @@ async function listConnections(context: Context, name: string | undefined): Prom
   const folded = new Set(
     shown.filter(({ unavailableHost: host }) => host && host.name.toLowerCase() !== name?.toLowerCase()),
   );
-  // Connections that involve an unavailable host are summarised in a note. They also keep their row if they fail
-  // because a service had its only replicas on that host.
+  // Connections that involve an unavailable host are summarised in a note, unless `name` is that host. They also keep
+  // their row if they fail because a service had its only replicas on that host.
   const rows = shown.filter((one) => !folded.has(one) || (lacksReplica(one) && isFailing(one)));
   const none = isFound
     ? `No connections${folded.size > 0 ? ' between available hosts' : ''}.`

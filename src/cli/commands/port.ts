@@ -68,8 +68,8 @@ function remarkOnProtocol({ output }: Context, lists: readonly string[]): void {
 }
 
 /**
- * Adds the hint to write `all` in lower case to the error for `--on ALL`. The keyword is case-sensitive, because
- * `ALL` may be a host's name.
+ * Adds a hint to the error for `--on ALL`: write `all` in lower case. The keyword is case-sensitive, because `ALL`
+ * may be a host's name.
  */
 async function withHintAtAll(error: unknown, on: readonly string[], context: Context): Promise<unknown> {
   if (!(error instanceof TsflannelError) || error.refusal.code !== 'no-such-member') return error;

@@ -96,7 +96,7 @@ function bindingWarning({ binding, olderVoters }: CreatedToken): string | null {
 
 /**
  * The role that a host gets by joining with the token. A learner is shown as `auto` if the cluster may promote it
- * automatically, that is, unless the token is `binding`.
+ * automatically, that is, unless the token is `binding` or `ephemeral`.
  */
 function roleText({ role, binding, ephemeral }: TokenEntry): string {
   if (ephemeral) return `${role}, ephemeral`;

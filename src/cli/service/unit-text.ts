@@ -21,7 +21,7 @@ const EXEC_START = /^(#.*\n)*ExecStart=(.*\\\n)*.*$/m;
 
 /**
  * The shipped unit, changed to run exactly this Node and this program. The shell turns a missing Node into exit code
- * 127, after which systemd does not restart the service. It also lets SELinux start a Node from any directory.
+ * 127, after which systemd does not restart the service. The shell also lets SELinux start a Node from any directory.
  * deploy/tsflannel.service explains why `env` is needed.
  */
 export function unitText(shipped: string, node: string, program: string): string {

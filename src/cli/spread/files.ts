@@ -35,8 +35,8 @@ export interface ProjectFiles extends FileList {
   readonly placements: string;
   readonly env: UserFile;
   /**
-   * The target of the link `compose.spread.yaml`. Null if the link is missing, or is a regular file, as version 0.7.0
-   * or a copy of the directory leaves it.
+   * The target of the link `compose.spread.yaml`. Null if it is missing, does not lead to a placement, or is a regular
+   * file, as version 0.7.0 or a copy of the directory leaves it.
    */
   readonly link: string | null;
 }

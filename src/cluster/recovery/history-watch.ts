@@ -299,7 +299,7 @@ export class HistoryWatch implements AsyncDisposable {
     return 2 * present.length > voters.length;
   }
 
-  /** The other host's role, inferred from this host's records, because versions up to 0.9.0 do not report theirs. */
+  /** The other host's `HistorySide`, inferred from this host's records, because versions up to 0.9.0 send none. */
   #presumedSide(other: NodeId): HistorySide {
     const { state, raft, conflictWith } = this.#replica;
     const { voters } = raft.configuration;

@@ -28,11 +28,11 @@ const PAUSE_MS_MAX = 600_000;
  * somebody may be fixing it.
  */
 const REPORTED_PAUSE_MS_MAX = 30_000;
-/** How long connection attempts to the leader must have been failing before it transfers leadership. */
+/** How long all connection attempts to the leader must have been failing before it transfers leadership. */
 const TRANSFER_AFTER_MS = 5_000;
 /**
- * How long connection attempts to a voter must have been failing before the voter is replaced. This is longer than a
- * firewall reload takes.
+ * How long all connection attempts to a voter must have been failing before the voter is replaced. This is longer than
+ * a firewall reload takes.
  */
 const REPLACE_AFTER_MS = 30_000;
 

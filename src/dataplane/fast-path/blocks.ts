@@ -170,8 +170,8 @@ export function buildReverseKey({ direction, family }: Variant): Code {
 }
 
 /**
- * Jumps to `target` if `comparison` holds between the number at the address `left` and `right`, which is a constant, a
- * register or the number at another address.
+ * Jumps to `target` if `left comparison right` holds. `left` is the address of a number. `right` is a constant, a
+ * register or the address of another number.
  */
 export function when(
   left: Address,

@@ -63,7 +63,7 @@ export interface Inherited {
   readonly bridges: readonly string[];
 }
 
-/** The address families and named networks that must carry no traffic because their firewall rules were refused. */
+/** The VXLAN devices and named networks that must stay out of use because their firewall rules were refused. */
 export interface Protection {
   /** The address families in which no rule checks the sender of a packet. They must have no VXLAN device. */
   readonly unfiltered: readonly Family[];

@@ -35,7 +35,7 @@ export interface FlannelNetwork {
 
 export const NO_FLANNEL: FlannelNetwork = { devices: new Set(), ranges: [] };
 
-/** Whether a link is flannel's version of tsflannel's VXLAN `device`: same name, VNI and port, but no alias. */
+/** Whether a link is flannel's version of `device`: a plain VXLAN device with its name, VNI and port, but no alias. */
 export function isFlannelDevice(
   { name, kind, alias, vxlan }: Link,
   device: Pick<VxlanDevice, 'name' | 'vni' | 'port'>,

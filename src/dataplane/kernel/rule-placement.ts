@@ -91,8 +91,8 @@ export function blocksContainers(other: ActualRule, ours: Rule): boolean {
 }
 
 /**
- * Whether our rule may go before a foreign rule. A drop rule at or before our nominal priority is never overtaken,
- * because users block container traffic with such rules.
+ * Whether our rule may move to get ahead of a foreign rule. It does not move for a drop rule at or before its nominal
+ * priority, because users block container traffic with such rules.
  */
 function mayOvertake({ priority, action }: ActualRule, nominal: number): boolean {
   return action === 'drop' ? priority > nominal : priority >= OVERTAKEN_PRIORITY_MIN;

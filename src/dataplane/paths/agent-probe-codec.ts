@@ -6,7 +6,7 @@ export interface AgentProbe {
   readonly isReply: boolean;
   readonly sequence: number;
   readonly nonce: Buffer;
-  /** The length of the whole IP packet. The encoder raises it to the minimum that holds the probe's fields. */
+  /** The length of the whole IP packet. The encoder raises a length that is too short for the probe's fields. */
   readonly length: number;
 }
 

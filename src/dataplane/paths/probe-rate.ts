@@ -58,7 +58,7 @@ interface PeerState {
   readonly busy: boolean;
 }
 
-/** The interval between two short probes on a path. `addedMs` is when the path became possible. */
+/** The interval between two short probes on a path. `addedMs` is when its probing began or last started over. */
 export function probeInterval(
   { kind, evidence: own, addedMs }: KnownPath & { readonly addedMs: number },
   { paths, selection, busy }: PeerState,

@@ -91,7 +91,7 @@ export class RouteLookup implements AsyncDisposable {
 
   /**
    * Whether an interface is a container's. Its events are ignored, because containers come and go all the time, and
-   * each event would cause a route lookup for every peer.
+   * a refresh takes a route lookup for every peer.
    */
   #isOfContainer(iface: string | null): boolean {
     return iface?.startsWith('veth') === true && iface !== this.#iface && !this.#usedInterfaces.has(iface);

@@ -1,5 +1,5 @@
 /**
- * On a host that accepts connections to forwarded ports, finds the addresses that have their own routing table
+ * On an entry host, where clients connect to forwarded ports, finds the addresses that have their own routing table
  * through a rule "from ADDRESS lookup TABLE". The reply to a forwarded connection gets its source address only after
  * it has been routed, so that rule does not match it. Such a connection is marked instead, and one of tsflannel's
  * rules selects the same table by the mark.

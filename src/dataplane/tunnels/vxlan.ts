@@ -1,7 +1,7 @@
 /**
- * The VXLAN tunnel: a device for each address family, and two entries for each peer: a neighbour entry with the MAC
- * of the peer's device, and an FDB entry that maps this MAC to the peer's public address. Used by the VXLAN backend,
- * and by host-gw as its fallback. Pure.
+ * The VXLAN tunnel: a device for each address family, and two entries for each peer that it can reach: a neighbour
+ * entry with the MAC of the peer's device, and an FDB entry that maps this MAC to the peer's public address. Used by
+ * the VXLAN backend, and by host-gw as its fallback. Pure.
  */
 
 import { type Lease, subnetOf } from '../../cluster/state/leases/lease.ts';

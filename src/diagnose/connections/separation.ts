@@ -199,7 +199,8 @@ function joinAdvice(container: Container, plan: Plan, isOneProject: boolean): st
   const change = composeChange(container, `the service ${alias}`, { ...plan, network });
   const step = `For project ${project}, in compose.yaml on ${node.name}, ${change}. Then run "docker compose up -d --force-recreate" there.`;
   if (mode !== undefined || network.kind === 'shared') return step;
-  // Add the alias only within one project. It would capture another project's lookups of its own service of that name.
+  // Add the alias only within one project. Otherwise it would capture the other project's lookups of its own service
+  // with that name.
   const option = isOneProject ? `--alias ${alias} ` : '';
   return `${step} A temporary fix is "docker network connect ${option}${network.name} ${name}".`;
 }

@@ -70,8 +70,8 @@ function checkAdvertisements({ sysctls }: HostSettings, needs: HostNeeds): reado
 }
 
 /**
- * The problem for ports that the host's firewall closes. It is only advisory if a handwritten rule closes them, or if
- * they are closed only to some hosts or on some paths, because the administrator may want that.
+ * The problem for ports that the host's firewall closes. It is only advisory if a handwritten rule closes them, if
+ * they are closed only to some hosts, or if only some paths need them, because the administrator may want that.
  */
 export function checkFirewall({ isClosedToAll, ...closed }: FirewallFinding): Problem {
   const isFault = isClosedToAll && closed.obstacle.kind !== 'rule';

@@ -40,7 +40,7 @@ function egressProblems(bypasses: readonly Bypass[]): readonly Problem[] {
 }
 
 /**
- * The warning about `allow-from` labels that containers on a shared host-local network can bypass. Bypasses on the
+ * The warning about `allow-from` labels that containers on the same local network can bypass. Bypasses on the
  * cluster's networks are reported by the policy feature instead.
  */
 function labelProblems({ endpoints }: Topology, bypasses: readonly Bypass[]): readonly Problem[] {

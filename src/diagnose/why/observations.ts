@@ -27,7 +27,7 @@ export interface Observations extends Origin {
   /** What DNS would do with the request's name; null if the request has no name that the sender resolves. */
   readonly query: Query | null;
   /**
-   * The examined destinations: the addresses that the name resolves to, or else the requested address. Empty if
+   * The examined destinations: up to `EXAMINED_MAX` addresses of the name, or else the requested address. Empty if
    * something blocks the name's resolution, or there is no address.
    */
   readonly destinations: readonly Destination[];

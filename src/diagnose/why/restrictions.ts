@@ -46,8 +46,8 @@ function unconfirmedAddress({ catalog }: HostState, { ip, from }: Connection): C
 }
 
 /**
- * Adds a caveat to a policy denial or an unknown result if the container list of the receiver's host is missing,
- * which may be the real cause.
+ * Adds a caveat to a policy denial or an unknown result if this host gets no updates of the container list of the
+ * receiver's host, which may be the real cause.
  */
 export function consideringMissingList({ catalog }: HostState, ip: Ip, conclusion: Conclusion): Conclusion {
   const host = catalog && hostWithoutList(catalog, ip);

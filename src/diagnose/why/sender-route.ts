@@ -64,7 +64,7 @@ export function usesOwnDevice({ stack }: Sender): boolean {
   return sending.some(({ name }) => name !== 'lo' && !RUNTIME_DEVICE.test(name));
 }
 
-/** Whether both the sender's endpoint and the container address `ip` are on networks of the cluster. */
+/** Whether the sender's endpoint and `ip` are both on networks of the cluster, and `ip` is not this host's address. */
 export function isClusterTraffic(host: HostState, { endpoint }: Route, ip: Ip): boolean {
   const { named, sharedRanges } = host.ranges;
   const ranges = [...sharedRanges, ...named.map(({ range }) => range)];

@@ -51,7 +51,7 @@ async function readRecordedSubnets(dataDir: string): Promise<readonly Cidr[]> {
   ];
 }
 
-/** The subnets of bridges whose base address is still on a device that tsflannel created, or on `lo` with its mark. */
+/** The bridge subnets whose base address is still on one of tsflannel's tunnels, or on `lo` with tsflannel's mark. */
 function subnetsWithBaseAddress(interfaces: Interfaces): readonly Cidr[] {
   const devices = interfaces.links.filter(wasMadeByUs).map(({ name }) => name);
   const bases = interfaces.addresses

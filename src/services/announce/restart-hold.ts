@@ -109,7 +109,7 @@ export class RestartHold {
     }
   }
 
-  /** The time until which the log may keep the announced version; null if the change does more than remove facts. */
+  /** The time until which the log may keep the announced version; null unless the change only removes facts. */
   #endOfHold(announced: Version, { catalog, facts }: Version): number | null {
     if (facts.size >= announced.facts.size || catalog.settings !== announced.catalog.settings) return null;
     if (difference(facts, announced.facts).length > 0) return null;
@@ -175,7 +175,7 @@ function portFacts({ port, state }: Publication): readonly Fact[] {
 
 /**
  * Returns `fact`, and a second fact for its health if `isHealthy`. The two are separate, so that a container which
- * comes back as "starting" adds no new fact, which would end the hold.
+ * comes back as "starting" adds no new fact. A new fact would end the hold.
  */
 function withHealth(fact: Fact, isHealthy: boolean): readonly Fact[] {
   return isHealthy ? [fact, `${fact} healthy`] : [fact];

@@ -36,8 +36,8 @@ export interface Catalog {
   readonly hosts: readonly CatalogHost[];
   readonly services: readonly Service[];
   /**
-   * The hosts that have not confirmed the current identities of this host's containers; left out if there are none. See
-   * unconfirmed.ts.
+   * The hosts that may have outdated identities of this host's containers: a confirmation is missing, or their
+   * container list does not arrive here. Left out if there are none. See unconfirmed.ts.
    */
   readonly unconfirmed?: ReadonlyMap<NodeId, Unconfirmed>;
 }

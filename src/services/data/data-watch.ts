@@ -74,8 +74,8 @@ export class DataWatch implements Feature {
   }
 
   /**
-   * The stateful services that run on a host where `spread` has not placed them. The array stays the same until they
-   * change.
+   * This host's stateful services that run where `spread` has not placed them, here or on another host, or that hosts
+   * have placed differently. The array stays the same until they change.
    */
   get secondCopies(): readonly SecondCopy[] {
     return this.#secondCopies;

@@ -44,8 +44,8 @@ export class EventStreams {
     const departures = [...changes, ...this.#departures].filter(
       ({ container }) => !listing.byId.has(container.id),
     );
-    // Forget the departures if the shared label prefixes have changed: they may carry labels that are no longer
-    // shared.
+    // Forget the departures if the shared label prefixes have changed: departed containers may carry labels that are
+    // no longer shared.
     const hasSamePrefixes = isDeepStrictEqual(before.network.shareLabels, listing.network.shareLabels);
     this.#departures = hasSamePrefixes ? departures.slice(0, DEPARTURES_MAX) : [];
   }

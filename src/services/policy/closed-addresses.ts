@@ -18,7 +18,7 @@ export function closedSet(closures: readonly Closure[]): NamedSet {
   return growingSet('tsf-closed', 'ipv4_addr . ipv4_addr', pairs);
 }
 
-/** The chain that drops a network's packets that match `closedSet`, and the rules that jump to that chain. */
+/** The chain that filters a network's packets that match `closedSet`, and the rules that jump to that chain. */
 export function closingRules({ id, range, slice, policy }: NetworkWithSlice): {
   readonly chains: readonly Chain[];
   readonly jumps: readonly string[];

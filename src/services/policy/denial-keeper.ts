@@ -1,6 +1,6 @@
 /**
- * Moves the records of connection attempts that policies have denied from the kernel into a log, and saves the log in
- * denials.json.
+ * Moves the records of connection attempts that policies deny, or in an audit would deny, from the kernel into a log,
+ * and saves the log in denials.json.
  */
 import type { Denial } from '../../api/applications.ts';
 import { DENIALS_MAX } from '../../config/limits.ts';

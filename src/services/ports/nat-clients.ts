@@ -57,7 +57,7 @@ export function admitsExternalClients(
     case 'in':
       return ifaces.some((iface) => holds((name) => namesInterface(name, iface)));
     case 'dst':
-      // A rule that excludes any address of this host is meant for forwarded traffic, so it does not count.
+      // A rule that excludes any address of this host is meant for traffic to other machines, so it does not count.
       return holds((value) => includesAddress(value, addresses));
     case 'src':
     case 'sender':

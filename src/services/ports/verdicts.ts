@@ -217,7 +217,7 @@ function explainFault(fault: TargetFault, container: string, host: string): Expl
         fault.runtime === 'Podman'
           ? `Run "podman network reload --all" on ${host}.`
           : `Restart Docker on ${host}: "systemctl restart docker". It must not be rootless, nor have "iptables": false.`;
-      // Podman, and Docker with nftables, add no iptables accept rule, so a FORWARD policy of DROP still applies.
+      // Podman, and Docker with nftables, add no iptables rule that accepts the port, so FORWARD's policy applies.
       const accept = `If the port stays closed under iptables' FORWARD policy DROP, as with ufw, accept what comes in on ${TRANSIT_DEVICE} there.`;
       return {
         reason: `${container} gets no forwarded connections, because ${fault.runtime}'s firewall rules for the port are missing, as after a flush.`,

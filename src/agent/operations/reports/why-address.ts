@@ -64,8 +64,8 @@ function surveyCluster(
   route: Route | null,
 ): Attempt {
   const { ip } = connection;
-  // Without `--from`, use the address of a local client that the network's policy permits, which the verdict
-  // supplies.
+  // Without `--from`, the verdict may supply an address that the network's policy permits: that of a local client, or
+  // this host's gateway address.
   const verdict = restrictionVerdict(host, connection);
   const from = verdict.kind === 'passes' ? verdict.from : connection.from;
   const { own } = leasesFor(agent.network, { ip, from });

@@ -101,8 +101,8 @@ export function missingConflict(host: string, services: readonly string[]): Conf
 }
 
 /**
- * The arriving services that have data but no container on the old host. Unless the move is refused, `--yes` would
- * start them without their data.
+ * The arriving services with data whose container the old host lacks. If other services move, only those that were
+ * placed on that host count. Unless the move is refused, `--yes` would start them without their data.
  */
 export function missingServices(
   facts: Facts,

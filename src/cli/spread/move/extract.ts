@@ -1,7 +1,7 @@
 /**
  * Extracts an archive from the old host into a staging directory with this host's GNU tar. If that directory starts
- * empty, GNU tar writes nothing outside it: it rejects names with `..`, strips leading slashes, and creates symlinks
- * that point outside last.
+ * empty, GNU tar writes nothing outside it: it rejects names with `..`, strips leading slashes, and waits until
+ * the end to create symlinks that point outside.
  */
 import { spawn } from 'node:child_process';
 import { readdir } from 'node:fs/promises';

@@ -1,7 +1,7 @@
 /**
  * Staging directories, which hold a copy of moved data until it is complete: a hidden directory beside the
  * destination, or a separate volume. Each is on its destination's file system, so that one rename puts the copy in
- * place. A move deletes nothing but its staging directories.
+ * place. A move deletes no data outside its staging directories.
  */
 import { chmod, lstat, utimes } from 'node:fs/promises';
 import { createDirectory } from '../../../lib/files/directory.ts';

@@ -395,9 +395,9 @@ function identityError({ nodeId, publicKey }: MemberProfile, known?: Member): Us
 
 /**
  * Decides whether a joining host should be a voter; null leaves that to the cluster. Hosts listed in `--peers` vote,
- * unless they join with `--learner` or a binding token (one that keeps its hosts learners). An address behind NAT
- * never matches `--peers`, because other hosts may share it. The address is compared only at the join, when the
- * leader has verified it, so a member cannot become a voter by changing its address.
+ * unless they join with `--learner`, an ephemeral token, or a binding token (one that keeps its hosts learners). An
+ * address behind NAT never matches `--peers`, because other hosts may share it. The address is compared only at the
+ * join, when the leader has verified it, so a member cannot become a voter by changing its address.
  */
 function roleAtJoin(
   state: ClusterState,

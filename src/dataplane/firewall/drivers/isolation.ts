@@ -116,8 +116,8 @@ export class Isolation {
   }
 
   /**
-   * Installs the isolation table. If the kernel rejects a new network's rules, the last fallback is a table with only
-   * the established networks.
+   * Installs the isolation table. Its last variant has only the established networks, in case the kernel rejects a new
+   * network's rules.
    */
   #setTable(
     config: FirewallConfig,

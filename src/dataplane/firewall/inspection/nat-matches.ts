@@ -64,7 +64,7 @@ function holdsForNewConnections({ field, values, isNegated }: Condition): boolea
   return field === 'state' && !isNegated && values?.includes('new') === true;
 }
 
-/** Whether iptables can express a match. It can test a port only together with the protocol TCP or UDP. */
+/** Whether a match can be written for iptables, which needs a port's protocol. Only TCP and UDP are supported here. */
 function isWritable({ protocol, port }: NatMatch): boolean {
   return port === undefined || (protocol?.isNegated === false && /^(tcp|udp)$/.test(protocol.value));
 }

@@ -10,7 +10,7 @@ import { missingFrom } from '../../../lib/collections/set-union.ts';
 import { type Chain, changesByItself, hasFlag, type NamedSet, type Table } from './nft-description.ts';
 import { setKeyword, tableText } from './nft-text.ts';
 
-/** The sets or chains of two tables, matched by name. An object that both tables share is left out. */
+/** The sets or chains of two tables, matched by name. Those that are identical (`===`) in both are left out. */
 interface Matched<T> {
   readonly added: readonly T[];
   readonly removed: readonly T[];

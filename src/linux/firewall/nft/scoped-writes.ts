@@ -5,7 +5,7 @@
  * the script's *scope*.
  *
  * This behaviour is undocumented and needs a new nft process for each write, so scopes are used only after nft has
- * crashed, or while foreign sets hold many ranges.
+ * crashed, or for element changes once many ranges have been seen in foreign sets.
  */
 import { randomBytes } from 'node:crypto';
 import { groupBy } from '../../../lib/collections/group-by.ts';

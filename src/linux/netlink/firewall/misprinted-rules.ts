@@ -1,10 +1,10 @@
 /**
  * Finds the native nftables rules that iptables-nft prints wrongly and without a warning. Its output does not reveal
  * the errors, so this module reads the rules' expressions from the kernel. iptables-nft leaves out sets, maps, most
- * fields of TCP and UDP, and the index of a deleted interface. It prints any comparison of addresses or of ICMP's type
- * as equality, and keeps only the last test of a field. Up to 1.8.7 it also leaves out native tests of ports, marks and
- * all other fields but addresses, interfaces and the protocol. Those versions write such tests as xtables extensions,
- * so a native test comes from another program.
+ * fields of TCP and UDP, and the index of a deleted interface. It prints `<` and `>` on addresses, and any comparison
+ * of ICMP's type, as equality, and keeps only the last test of a field. Up to 1.8.7 it also leaves out native tests of
+ * ports, marks and all other fields but addresses, interfaces and the protocol. Those versions write such tests as
+ * xtables extensions, so a native test comes from another program.
  */
 import { setImmediate } from 'node:timers/promises';
 import { serial } from '../../../lib/async/serial.ts';

@@ -27,7 +27,7 @@ export interface ShortNameResponse {
   readonly answer: Answer;
   readonly targets: readonly Target[];
   readonly client: Client | LocalContainer | undefined;
-  /** Whether to check with the upstream resolver that this name does not shadow a machine on the LAN. */
+  /** Whether to query the upstream resolver after responding, to find out if the name shadows a machine on the LAN. */
   readonly checksLan: boolean;
 }
 

@@ -9,7 +9,7 @@ import { containerOf, hostOf, networkIdOf, type Target } from './target.ts';
 
 /**
  * Replaces the containers that a short name resolves to with the service of that name, if all of them are its replicas
- * on other hosts.
+ * on other hosts and the service is not contested (see `isContested`).
  */
 export function withStableAddress(
   directory: Directory,

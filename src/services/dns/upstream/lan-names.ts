@@ -46,7 +46,7 @@ export class LanNames {
     return this.#wildcards;
   }
 
-  /** Records a `Shadow` if the resolver has an address for `name`, by itself or in one of the search domains. */
+  /** Records a `Shadow` if `name` resolves by itself, or in a search domain that has no wildcard record. */
   async checkName(resolver: Resolver, name: string, searchDomains: readonly string[]): Promise<void> {
     if (this.#currentCheck(resolver, name) !== undefined) return;
     if (await this.#check(resolver, name)) return void this.#shadows.set(name, { name, lanName: name });

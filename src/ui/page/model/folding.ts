@@ -24,7 +24,10 @@ export interface Row {
 
 export const ALL_FOLDED: Folding = { chosen: new Map(), automatic: new Set() };
 
-/** Unfolds each application with a fault, the first application when the view opens, and a search's only result. */
+/**
+ * Unfolds the applications with a fault, the first application when the view opens, and a search's only result: at most
+ * `AUTOMATIC_MAX` of them.
+ */
 export function unfoldNotable(folding: Folding, rows: readonly Row[]): Folding {
   const showsFirst = folding.automatic.size === 0 || rows.length === 1;
   const notable = rows.filter(

@@ -182,7 +182,8 @@ function applicationSection(
 }
 
 /**
- * A note that names the hosts whose internal connections between these services are not shown, and how to show them.
+ * A note that names the hosts on which same-host connections between these services are not shown, and says how to show
+ * them.
  */
 function bridgeNote({ cluster }: Screen, services: readonly Service[]): Content {
   const hosts = hostsHidingTraffic(cluster, containersOf(services));

@@ -4,8 +4,8 @@
  * If conntrack has missed the start of a connection, it picks the connection up mid-stream, and takes the sender of
  * the next packet for the client. If that is the server, the true client's packets would pass as replies. So where
  * only one side may connect, a mid-stream packet from that side creates a conntrack entry only if it has a client's
- * usual ports (from an ephemeral port to a lower one), or goes to a port to which its sender has sent a SYN. Accepted
- * or not, the packet is recorded, and the agent checks the decision against the sockets
+ * usual ports (from an ephemeral port to a non-ephemeral one), or goes to a port to which its sender has sent a SYN.
+ * Accepted or not, the packet is recorded, and the agent checks the decision against the sockets
  * (mid-stream/mid-stream-keeper.ts).
  *
  * The base chains have the type nat, so they see only the first packet of an entry and cost later packets nothing.

@@ -70,7 +70,7 @@ export interface TableNeeds {
   readonly acceptMark: Mark | null;
   /** True in a user namespace, where newer kernels refuse rules that rewrite an IP header. */
   readonly forbidsRewriting?: boolean;
-  /** True if iptables cannot hold flannel's masquerade chain, so that this table must hold it. */
+  /** True if flannel's masquerade chain, where one is needed, goes into this table because iptables cannot hold it. */
   readonly lacksIptablesNat?: boolean;
 }
 

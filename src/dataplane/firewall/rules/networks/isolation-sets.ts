@@ -180,7 +180,7 @@ export function clampLookups({ local, clamps }: FirewallNetworks): readonly SetL
 /** A set that counts the packets sent to each peer's subnet or slices. */
 export interface PeerCounter {
   readonly name: ObjectName;
-  /** A range that covers the subnets or slices of all counted peers. */
+  /** A range that covers all subnets or slices that this set counts. */
   readonly range: Cidr;
   /** The nft expression that gives a packet's key. */
   readonly key: string;

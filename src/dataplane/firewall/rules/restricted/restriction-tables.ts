@@ -85,7 +85,7 @@ export function closedBridgeTables(
     match === 'bridge'
       ? [`meta ibrname ${anyOf(enforced.map(({ bridge }) => bridge))} drop`]
       : addressFields.map((field) => `iifname "veth*" ${field} @tsf-ranges drop`);
-  // Accept frames that the `ip` table has marked: after destination NAT, br_netfilter bridges connections to a
+  // Accept frames that the isolation table has marked: after destination NAT, br_netfilter bridges connections to a
   // service address or a published port instead of routing them.
   const chain = baseChain('tsf-forward', BRIDGE_FORWARD.neighbours, [
     `${hasMark(MARKS.sameNetwork)} accept`,
