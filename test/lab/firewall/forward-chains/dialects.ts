@@ -81,10 +81,13 @@ function iptablesScripts({ tool, policy, rules, isNested }: Chain, site: Site): 
     (rule.protocols ?? [undefined]).map((protocol) => iptablesRule(rule, protocol, site)),
   );
   const forward = isNested ? ['-j INNER'] : bodies;
+  // Keep the agent's jump last. The agent would move it there itself, and report hundreds of such repairs as an error.
+  const routingJump = tool === 'iptables' ? ['-j TSFLANNEL-ROUTING'] : [];
   return {
     load: restore([
       ...(isNested ? ['-N INNER', ...bodies.map((body) => `-A INNER ${body}`)] : []),
-      ...forward.map((body) => `-A FORWARD ${body}`),
+      ...routingJump.map((body) => `-D FORWARD ${body}`),
+      ...[...forward, ...routingJump].map((body) => `-A FORWARD ${body}`),
       `-P FORWARD ${policy.toUpperCase()}`,
     ]),
     remove: restore([
