@@ -6,7 +6,7 @@ import { describe, expect, test } from 'vitest';
 import { OPTIONS_FILE } from '../../src/runtime/startup/drop-in.ts';
 import { bootDockerHost } from '../support/docker/booted-host.ts';
 import { type DebianRoot, PROGRAM } from '../support/docker/debian-root.ts';
-import { becomes, eventually } from '../support/eventually.ts';
+import { becomes, eventually, until } from '../support/eventually.ts';
 import { useLab } from '../support/lab/use-lab.ts';
 import { importImage, readPage } from '../support/manual/manual.ts';
 import { wrappingDropIn } from '../support/releases/old-drop-in.ts';
@@ -20,6 +20,7 @@ const OLD_PROGRAM = '/usr/local/package';
 const TCP = '-H tcp://127.0.0.1:2375';
 
 let root: DebianRoot;
+let probes = 0;
 
 const useProgram = (folder: string) =>
   root.shell(`ln -sf ${folder}/dist/src/main.js /usr/local/bin/tsflannel`);
@@ -34,6 +35,14 @@ async function commandAfterRestart(): Promise<string> {
   const command = await root.dockerCommand();
   expect(command).toContain('--bip=10.5.1.1/24');
   return command;
+}
+
+/** Removes the network tsflannel once the agent has reconnected to Docker. It would recreate one whose removal it missed. */
+async function removeNetwork(): Promise<void> {
+  const name = `probe-${++probes}`;
+  await root.shell(`docker run --detach --name ${name} --network tsflannel box sleep 1d`);
+  await until(`ps lists ${name}`, async () => (await root.shell('tsflannel ps --json')).includes(name));
+  await root.shell(`docker rm --force ${name}; docker network rm tsflannel`);
 }
 
 async function bothReport(words: string, exitCode: number): Promise<void> {
@@ -180,7 +189,8 @@ describe("Docker's drop-in", { timeout: 300_000 }, () => {
 
   test('undoing the move works as docker-opts --apply prints it', async () => {
     await setDaemonJson('');
-    await root.shell(`docker network rm tsflannel; ${APPLY}; ${RESTART}`);
+    await removeNetwork();
+    await root.shell(`${APPLY}; ${RESTART}`);
     const advice = await root.shell('tsflannel docker-opts --apply');
     await setDaemonJson(`${/"bip": "[^"]+"/.exec(advice)}`);
     await root.shell(`rm ${DROP_IN}; ${/systemctl [^"]+/.exec(advice)}`);
@@ -191,8 +201,9 @@ describe("Docker's drop-in", { timeout: 300_000 }, () => {
 
   test("the range that down names avoids Docker's networks and the host's routes", async () => {
     await setDaemonJson('');
+    await removeNetwork();
     const advice = await root.shell(`
-      docker network rm tsflannel; ${APPLY}; ${RESTART}
+      ${APPLY}; ${RESTART}
       docker network create --subnet 172.16.0.0/24 blog
       ip route add 172.16.1.0/24 via 10.99.1.1
       tsflannel down --purge --yes`);
