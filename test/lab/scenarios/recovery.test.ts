@@ -255,6 +255,7 @@ if (LONG)
     let agents: (name: string) => Agent;
     let clusterId: string;
     let file: string;
+    let earlierToken: string;
 
     useLab(async (lab) => {
       hosts = await fourHosts(lab);
@@ -316,6 +317,7 @@ if (LONG)
       const fresh = new Agent(hosts.c);
       const made = await fresh.json<NewEpoch>(['snapshot', 'restore', file]);
       expect(made).toMatchObject({ clusterId, epoch: 2 });
+      earlierToken = made.token;
       await fresh.agent();
       const { subnet } = agents('b');
       expect([agents('a').subnet, subnet]).not.toContain(fresh.subnet);
@@ -344,9 +346,8 @@ if (LONG)
     test('restored on two hosts gives one epoch number twice, and only the earlier host may join the later', async () => {
       const [a, b] = [agents('a'), agents('b')];
       const { subnet } = b;
-      const earlierToken = await b.createToken();
       await a.stop();
-      expect(await a.refused(['join', earlierToken, hosts.b.address])).toMatchObject({
+      expect(await a.refused(['join', earlierToken, hosts.c.address])).toMatchObject({
         code: 'two-recoveries',
         exitCode: 7,
       });
