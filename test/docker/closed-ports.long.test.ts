@@ -151,6 +151,45 @@ describe.each(FIREWALLS)('$name', { timeout: 300_000 }, ({ base, start, misplace
   });
 });
 
+describe('an INPUT policy that closes only the tunnel of a running cluster', { timeout: 300_000 }, () => {
+  let root: DebianRoot;
+  let peer: Agent;
+
+  useLab(async (lab) => {
+    const [here, there] = [await lab.l2('here'), await lab.l2('there')];
+    await lab.router('router', [
+      { l2: here, address: '10.99.1.1/24' },
+      { l2: there, address: '10.99.2.1/24' },
+    ]);
+    root = await DebianRoot.on(
+      await lab.host('a', { l2: here, address: `${PRIVATE}/24`, gateway: '10.99.1.1', tools: 'bookworm' }),
+    );
+    peer = new Agent(await lab.host('b', { l2: there, address: '10.99.2.12/24', gateway: '10.99.2.1' }));
+  });
+
+  test('the problem about the other host has the commands that bring its path back', async () => {
+    await root.installProgram();
+    const output = await root.shell('hostname a; tsflannel init --detach --timeout 90s 2>&1');
+    await peer.join(/tsf1\.\S+/.exec(output)?.[0] ?? '', [PRIVATE]);
+    await peer.showsPeer('a', { path: 'vxlan' });
+    await root.shell(`
+      iptables -A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT
+      iptables -A INPUT -i lo -j ACCEPT
+      iptables -A INPUT -p icmp -j ACCEPT
+      iptables -A INPUT -p tcp --dport ${AGENT_PORT} -j ACCEPT
+      iptables -A INPUT -p udp --dport ${AGENT_PORT} -j ACCEPT
+      iptables -P INPUT DROP`);
+
+    const [problem] = await becomes('the problems', () => statusProblems(root), [
+      { code: 'peer-down', fix: /-i eth0 -s 10\.99\.2\.12\/32 -p udp --dport 8472 / },
+      { code: 'host-firewall-limits-peers' },
+    ]);
+    await followAdvice(root, problem?.fix ?? '');
+    await becomes('the problems', () => statusProblems(root), []);
+    await peer.showsPeer('a', { path: 'vxlan' });
+  });
+});
+
 describe('firewalld 1.3 with a Docker that has no policy of its own', { timeout: 300_000 }, () => {
   let root: DebianRoot;
   let peer: Agent;

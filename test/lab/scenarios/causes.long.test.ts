@@ -153,12 +153,12 @@ test('an INPUT policy that drops the tunnel is named alike by status, doctor and
     b.host,
     `${accepts.map((match) => `iptables -w -A INPUT ${match} -j ACCEPT`).join(';')}; iptables -w -P INPUT DROP`,
   );
+  // The advice has commands only in the network namespace of PID 1. docker/closed-ports follows those.
   const conclusion = await concludes(b, {
     code: 'firewall-here',
     text: 'A firewall rule on b drops incoming VXLAN packets (UDP port 8472): iptables -t filter -P INPUT DROP',
+    fix: `Open UDP port 8472 on b, before that rule, for packets from the cluster's other hosts, such as ${a.host.address}.`,
   });
-  expect(quoted(conclusion.fix)).toContain(`-i eth0 -s ${a.host.address}/32 -p udp --dport 8472 `);
-  // Only the host itself knows the commands for its firewall.
   const fix = expect.stringContaining(
     `such as ${a.host.address}. For the steps, run "tsflannel status" there`,
   );
@@ -170,7 +170,7 @@ test('an INPUT policy that drops the tunnel is named alike by status, doctor and
       expect.objectContaining({ text: conclusion.text }),
     );
   });
-  await sh(b.host, quoted(conclusion.fix));
+  await sh(b.host, `iptables -w -A INPUT -s ${a.host.address} -p udp --dport 8472 -j ACCEPT`);
   await trafficReturns();
   await sh(b.host, 'iptables -w -P INPUT ACCEPT');
 });
