@@ -42,7 +42,7 @@ import {
   strayDependencyText,
 } from './gathered-facts.ts';
 import { notesOn } from './notes.ts';
-import { absentHost, multicast, unresolvedHost } from './target-causes.ts';
+import { absentHost, hostForLocalClient, multicast, unresolvedHost } from './target-causes.ts';
 
 type Cause = (facts: GatheredFacts) => Conclusion | null;
 
@@ -65,6 +65,7 @@ const CAUSES: readonly Cause[] = [
   nameForHost,
   fixedAddress,
   hostBeyondInternal,
+  hostForLocalClient,
   unresolvedHost,
   dottedHostname,
   unresolvedName,

@@ -1,10 +1,11 @@
 /** The conclusions of `why` for targets that are no containers: hosts, and multicast groups. Pure. */
 import { cause } from '../../api/problems/conclusions.ts';
 import { commandWord } from '../../api/problems/definition.ts';
-import type { Conclusion } from '../../api/why.ts';
+import { type Conclusion, NO_ADDRESS } from '../../api/why.ts';
 import { type Cidr, cidrContains, toCidr } from '../../lib/net/cidr.ts';
 import { parseIp } from '../../lib/net/ip.ts';
 import { hostAbsence } from '../connections/absent-hosts.ts';
+import { clusterNetworkOf, usesHostNetwork } from '../connections/separation.ts';
 import type { GatheredFacts } from './gathered-facts.ts';
 
 const GROUP_RANGES: readonly Cidr[] = ['224.0.0.0/4', '255.255.255.255/32', 'ff00::/8'].map(toCidr);
@@ -49,5 +50,21 @@ export function unresolvedHost({ target, targetHost, answer }: GatheredFacts): C
     'name-unresolved',
     `The client gets no address for ${target}. A host's name resolves only while a path leads to that host.`,
     `Run "tsflannel why ${commandWord(targetHost, 'HOST')}" on ${answer.facts.host}, or use the host's address.`,
+  );
+}
+
+/**
+ * The conclusion for a host's name if the client has only networks that are local to its host. The cluster's DNS does
+ * not serve those, so the host's full name would not help either.
+ */
+export function hostForLocalClient({ target, targetHost, client, answer }: GatheredFacts): Conclusion | null {
+  if (targetHost === undefined || client === undefined || answer === null) return null;
+  const isOnlyLocal = client.networks.length > 0 && !clusterNetworkOf(client) && !usesHostNetwork(client);
+  if (!isOnlyLocal || answer.conclusion.code !== 'name-unresolved' || answer.facts.ip === NO_ADDRESS)
+    return null;
+  return cause(
+    'name-unresolved',
+    `${client.name} is on no network of the cluster, so it gets an address for ${target} only if the host's resolver has one.`,
+    `Use the address ${answer.facts.ip}.`,
   );
 }

@@ -22,7 +22,8 @@ const STEPS: readonly Step[] = [
   [/without the entry for \S+ in extra_hosts/g, (reader) => recreateClient(reader, { extra_hosts: [] })],
   [/without the mount or the program that replaces/g, (reader) => recreateClient(reader, {})],
   [/"(docker restart .*?)" on its host/g, runBesideClient],
-  [/Use (?:the name )?([\w.-]*\w)(:\d+)?(?:,|\.$)/g, useName],
+  [/Use (?:the (?:name|address) )?([\w.-]*\w)(:\d+)?(?:,|\.$)/g, useName],
+  [/Use the full name that "(tsflannel names \S+ --json)" shows/g, useFullName],
 ];
 
 /** Separates the way that opens less from host access. */
@@ -118,4 +119,9 @@ async function runBesideClient({ application, client }: Reader, command: string)
 
 async function useName(reader: Reader, name: string, port?: string): Promise<void> {
   reader.target = name + (port ?? reader.target.replace(/.*:/, ':'));
+}
+
+async function useFullName(reader: Reader, command: string): Promise<void> {
+  const [{ name }] = JSON.parse(await reader.application.host(reader.client.host).shell(command));
+  await useName(reader, name);
 }

@@ -176,3 +176,37 @@ describe('a host whose name DNS withholds', () => {
     expect(await whyWith({ state: 'ok' }, 'b:8080')).toMatchObject({ code: 'name-unresolved' });
   });
 });
+
+describe("a host's name that the cluster's DNS does not give to the client", () => {
+  async function whyFrom(client: Container, text: string) {
+    const lookup = { resolver: 'cluster', addresses: [] };
+    const responses: Record<string, unknown> = {
+      applications: { hosts: [{ ...db.node, state: 'ok' }], containers: [client] },
+      portWhy: null,
+      names: [{ kind: 'host', nodeName: 'b', addresses: ['192.0.2.2'] }],
+      leases: { data: [{ nodeName: 'b', subnet: '10.5.2.0/24' }] },
+      hostWhy: {
+        facts: { ip: '192.0.2.2', host: 'a', owner: { kind: 'outside' }, here: null, lookup },
+        conclusion: cause('name-unresolved', 'It cannot resolve the name.', 'Use the full name.'),
+      },
+    };
+    const ask = async (method: string) => responses[method];
+    return (await askWhy(Object({ ask }), { text, source: 'api', node: undefined })).conclusion;
+  }
+  const own = { name: 'shop_default', kind: 'local', addresses: [toIp('172.18.0.2')], names: [] } as const;
+
+  test.for(['b:9100', 'b.tsflannel.internal:9100'])(
+    'leads to the address for %s if the client is on no network of the cluster',
+    async (target) => {
+      expect(await whyFrom({ ...api, networks: [own] }, target)).toMatchObject({
+        code: 'name-unresolved',
+        fix: 'Use the address 192.0.2.2.',
+      });
+    },
+  );
+
+  test("keeps the agent's advice if the client is on a network of the cluster too", async () => {
+    const { fix } = await whyFrom({ ...api, networks: [own, ...api.networks] }, 'b:9100');
+    expect(fix).toBe('Use the full name.');
+  });
+});
