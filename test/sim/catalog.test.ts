@@ -385,6 +385,7 @@ describe('in a large cluster', () => {
     check(world, 0);
   });
 
+  // In the long run, some seeds fail the last check: they hit the first gap in docs/internals/container-lists.md.
   test.each(SEEDS)(
     "lists and confirmations arrive in time after the learners' voter has vanished without a quorum (seed %i)",
     async (seed) => {
