@@ -1,7 +1,7 @@
 /** The conclusions of `why` for targets that are no containers: hosts, and multicast groups. Pure. */
 import { cause } from '../../api/problems/conclusions.ts';
 import { commandWord } from '../../api/problems/definition.ts';
-import { type Conclusion, NO_ADDRESS } from '../../api/why.ts';
+import type { Conclusion } from '../../api/why.ts';
 import { type Cidr, cidrContains, toCidr } from '../../lib/net/cidr.ts';
 import { parseIp } from '../../lib/net/ip.ts';
 import { hostAbsence } from '../connections/absent-hosts.ts';
@@ -54,17 +54,19 @@ export function unresolvedHost({ target, targetHost, answer }: GatheredFacts): C
 }
 
 /**
- * The conclusion for a host's name if the client has only networks that are local to its host. The cluster's DNS does
- * not serve those, so the host's full name would not help either.
+ * The conclusion for a host's name if the client has only networks that are local to its host. Such a client gets no
+ * short names, and full names only where its queries pass the agent, so the advice is an address.
  */
 export function hostForLocalClient({ target, targetHost, client, answer }: GatheredFacts): Conclusion | null {
   if (targetHost === undefined || client === undefined || answer === null) return null;
   const isOnlyLocal = client.networks.length > 0 && !clusterNetworkOf(client) && !usesHostNetwork(client);
-  if (!isOnlyLocal || answer.conclusion.code !== 'name-unresolved' || answer.facts.ip === NO_ADDRESS)
-    return null;
+  const { code } = answer.conclusion;
+  // Without an address for the name, the denial is about the host's container subnet, and an exception would not help.
+  const isDeniedInVain = code === 'egress-denied' && answer.facts.lookup?.addresses.length === 0;
+  if (!isOnlyLocal || (code !== 'name-unresolved' && !isDeniedInVain)) return null;
   return cause(
     'name-unresolved',
-    `${client.name} is on no network of the cluster, so it gets an address for ${target} only if the host's resolver has one.`,
-    `Use the address ${answer.facts.ip}.`,
+    `${client.name} cannot rely on the name ${target}, because it is on no network of the cluster.`,
+    `Use the address that "tsflannel names ${commandWord(targetHost, 'HOST')}" shows.`,
   );
 }

@@ -22,8 +22,8 @@ const STEPS: readonly Step[] = [
   [/without the entry for \S+ in extra_hosts/g, (reader) => recreateClient(reader, { extra_hosts: [] })],
   [/without the mount or the program that replaces/g, (reader) => recreateClient(reader, {})],
   [/"(docker restart .*?)" on its host/g, runBesideClient],
-  [/Use (?:the (?:name|address) )?([\w.-]*\w)(:\d+)?(?:,|\.$)/g, useName],
-  [/Use the full name that "(tsflannel names \S+ --json)" shows/g, useFullName],
+  [/Use (?:the name )?([\w.-]*\w)(:\d+)?(?:,|\.$)/g, useName],
+  [/Use the (full name|address) that "tsflannel names (\S+)(?: --json)?" shows/g, useListed],
 ];
 
 /** Separates the way that opens less from host access. */
@@ -121,7 +121,8 @@ async function useName(reader: Reader, name: string, port?: string): Promise<voi
   reader.target = name + (port ?? reader.target.replace(/.*:/, ':'));
 }
 
-async function useFullName(reader: Reader, command: string): Promise<void> {
-  const [{ name }] = JSON.parse(await reader.application.host(reader.client.host).shell(command));
-  await useName(reader, name);
+async function useListed(reader: Reader, kind: string, asked: string): Promise<void> {
+  const listing = await reader.application.host(reader.client.host).shell(`tsflannel names ${asked} --json`);
+  const [{ name, addresses }] = JSON.parse(listing);
+  await useName(reader, kind === 'address' ? addresses[0] : name);
 }

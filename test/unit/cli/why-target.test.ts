@@ -1,6 +1,7 @@
 /** What the list of containers changes in the conclusion of `why --from`. Every probe succeeds. */
 import { describe, expect, test, vi } from 'vitest';
 import type { Container } from '../../../src/api/applications.ts';
+import type { CauseCode } from '../../../src/api/problems/cause-codes.ts';
 import { cause, works } from '../../../src/api/problems/conclusions.ts';
 import { askWhy } from '../../../src/cli/why-target.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
@@ -178,7 +179,7 @@ describe('a host whose name DNS withholds', () => {
 });
 
 describe("a host's name that the cluster's DNS does not give to the client", () => {
-  async function whyFrom(client: Container, text: string) {
+  async function whyFrom(client: Container, text: string, code: CauseCode = 'name-unresolved') {
     const lookup = { resolver: 'cluster', addresses: [] };
     const responses: Record<string, unknown> = {
       applications: { hosts: [{ ...db.node, state: 'ok' }], containers: [client] },
@@ -186,8 +187,8 @@ describe("a host's name that the cluster's DNS does not give to the client", () 
       names: [{ kind: 'host', nodeName: 'b', addresses: ['192.0.2.2'] }],
       leases: { data: [{ nodeName: 'b', subnet: '10.5.2.0/24' }] },
       hostWhy: {
-        facts: { ip: '192.0.2.2', host: 'a', owner: { kind: 'outside' }, here: null, lookup },
-        conclusion: cause('name-unresolved', 'It cannot resolve the name.', 'Use the full name.'),
+        facts: { ip: '10.5.2.0', host: 'a', owner: { kind: 'peer' }, here: null, lookup },
+        conclusion: cause(code, 'It fails.', "The agent's advice."),
       },
     };
     const ask = async (method: string) => responses[method];
@@ -200,13 +201,18 @@ describe("a host's name that the cluster's DNS does not give to the client", () 
     async (target) => {
       expect(await whyFrom({ ...api, networks: [own] }, target)).toMatchObject({
         code: 'name-unresolved',
-        fix: 'Use the address 192.0.2.2.',
+        fix: 'Use the address that "tsflannel names b" shows.',
       });
     },
   );
 
+  test('comes before an egress exception for an address that the client would not use', async () => {
+    const { code } = await whyFrom({ ...api, networks: [own] }, 'b:9100', 'egress-denied');
+    expect(code).toBe('name-unresolved');
+  });
+
   test("keeps the agent's advice if the client is on a network of the cluster too", async () => {
     const { fix } = await whyFrom({ ...api, networks: [own, ...api.networks] }, 'b:9100');
-    expect(fix).toBe('Use the full name.');
+    expect(fix).toBe("The agent's advice.");
   });
 });
