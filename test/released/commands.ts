@@ -24,7 +24,9 @@ export async function readCommands(
 
 function argumentsOf(help: string, depth: number): CommandShape['arguments'] {
   const [, usage = ''] = /^Usage: tsflannel (.*)/.exec(help) ?? [];
+  // Options may follow as alternatives to the arguments, as in `HOST... | --leave`.
   const places = usage
+    .replace(/ \| --.*/, '')
     .split(' ')
     .slice(depth)
     .filter((word) => word !== '[options]' && word !== '[command]');
