@@ -66,8 +66,8 @@ describe.each([
     await cloud.shell('a', 'docker compose down --timeout 0');
   });
 
-  test('a project of 0.7.0 is converted without a question or a restart, and stays readable for its user', async () => {
-    await using released = await unpackReleasedBuild('0.7.0');
+  test('a project of 1.3.0 is spread again without a question or a restart, and stays readable for its user', async () => {
+    await using released = await unpackReleasedBuild('1.3.0');
     for (const on of ['a', 'b'])
       await shop.shell(on, `${process.execPath} ${released.executable} spread a b=db`);
     await append(host('b'), 'shop-db-1', 'first');

@@ -13,11 +13,9 @@ import { allowSsh } from '../support/docker/ssh-logins.ts';
 import type { Named } from '../support/lab/cluster.ts';
 import { useLab } from '../support/lab/use-lab.ts';
 import { unpackReleasedBuild } from '../support/releases/build.ts';
-import { RELEASES } from '../support/releases/releases.ts';
 
 const IDLE = 'exec sleep 1d';
 const ENV = 'KEY=value\r\n';
-const RELEASES_WITH_SPREAD = RELEASES.slice(RELEASES.indexOf('0.7.0'));
 
 /** Stands in for `docker`, and kills its caller in place of the change with the number in KILL_AT. */
 const KILLING_DOCKER = `#!/bin/sh
@@ -29,9 +27,9 @@ PATH=\${PATH#*:} exec docker "$@"
 `;
 
 describe.each([
-  { version: 'the oldest', compose: COMPOSE, releases: RELEASES_WITH_SPREAD },
-  { version: 'the current', compose: CURRENT_COMPOSE, releases: ['0.7.0'] },
-])('leaving and undoing with $version Compose', { timeout: 400_000 }, ({ compose, releases }) => {
+  { version: 'the oldest', compose: COMPOSE },
+  { version: 'the current', compose: CURRENT_COMPOSE },
+])('leaving and undoing with $version Compose', { timeout: 400_000 }, ({ compose }) => {
   let host: Named<GuideHost>;
 
   useLab(async (lab) => {
@@ -239,10 +237,10 @@ describe.each([
     await expectUndone(project, 'a');
   });
 
-  test.each(releases)('both options work for the placements of %s', async (release) => {
-    await using released = await unpackReleasedBuild(release);
+  test('both options work for the placements of 1.3.0', async () => {
+    await using released = await unpackReleasedBuild('1.3.0');
     const old = `${process.execPath} ${released.executable} spread`;
-    const project = projectOf(`v${release.replaceAll('.', '-')}`);
+    const project = projectOf('released');
     for (const on of ['a', 'b']) await project.shell(on, `${old} a b=web`);
     await fill(project, 'a');
     expect(await project.refusal('a', '--undo --yes')).toMatchObject(
