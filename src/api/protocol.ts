@@ -5,6 +5,7 @@
  */
 import type { IncomingMessage } from 'node:http';
 import { PORT_HOSTS_MAX, PORT_PROTOCOLS } from '../config/ports.ts';
+import { readBounded } from '../lib/async/read-bounded.ts';
 import { EXIT } from '../lib/errors.ts';
 import { LOG_LEVELS } from '../lib/logging/log-level.ts';
 import {
@@ -278,15 +279,9 @@ export const refusal = looseObject({
  * keeps the connection then, so that a server can still send its refusal.
  */
 export async function readJsonBody(message: IncomingMessage, bytesMax: number): Promise<unknown> {
-  const chunks: Buffer[] = [];
-  let bytes = 0;
-  for await (const chunk of message.iterator({ destroyOnReturn: false })) {
-    bytes += chunk.length;
-    if (bytes > bytesMax) throw new RangeError(`it is longer than ${bytesMax} bytes`);
-    chunks.push(chunk);
-  }
+  const body = await readBounded(message.iterator({ destroyOnReturn: false }), bytesMax);
   try {
-    return JSON.parse(Buffer.concat(chunks).toString('utf8'));
+    return JSON.parse(body.toString('utf8'));
   } catch {
     return undefined;
   }

@@ -2,6 +2,7 @@
 import { createReadStream } from 'node:fs';
 import type { Readable } from 'node:stream';
 import { decodeText } from '../config/user-input.ts';
+import { readBounded } from '../lib/async/read-bounded.ts';
 import { EXIT, systemReason, TsflannelError, type UserError } from '../lib/errors.ts';
 
 export async function readInputFile(path: string, bytesMax: number): Promise<string> {
@@ -17,19 +18,11 @@ export async function readInput(stdin: Readable, bytesMax: number): Promise<stri
 }
 
 async function readStream(stream: Readable, name: string, bytesMax: number): Promise<Buffer> {
-  const chunks: Uint8Array[] = [];
-  let bytes = 0;
   try {
-    for await (const chunk of stream) {
-      const part = Buffer.from(chunk);
-      bytes += part.length;
-      if (bytes > bytesMax) throw new RangeError(`longer than ${bytesMax} bytes`);
-      chunks.push(part);
-    }
+    return await readBounded(stream, bytesMax);
   } catch (cause) {
     throw unreadable(name, cause);
   }
-  return Buffer.concat(chunks);
 }
 
 function unreadable(name: string, cause: unknown): TsflannelError {

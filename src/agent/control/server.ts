@@ -113,7 +113,7 @@ async function handle(
 
 async function answerTo(api: AgentApi, message: IncomingMessage, gone: AbortSignal): Promise<unknown> {
   const request = await readJsonBody(message, MAX_REQUEST_BYTES).catch((error: unknown) => {
-    throw error instanceof RangeError ? malformed(error.message) : error;
+    throw error instanceof RangeError ? malformed(`it is ${error.message}`) : error;
   });
   if (request === undefined) throw malformed('it is not JSON');
   if (!isRequest(request)) throw malformed('a field is missing or has the wrong type');

@@ -2,7 +2,6 @@
 
 import { mkdir, open, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import koffi from 'koffi';
 import { IDENTITY_FILE, loadIdentity } from '../../cluster/certificates/identity.ts';
 import {
   CLUSTER_FILE,
@@ -19,6 +18,7 @@ import { AGENT_OPTIONS_FILE } from '../../config/agent-options.ts';
 import { SETUP_FILE } from '../../config/setup-record.ts';
 import { INTERFACE_FILE } from '../../dataplane/interface/last-interface.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import { tryLock } from '../../linux/syscalls/flock.ts';
 import { CNI_RECORD_FILE } from '../../runtime/cni/applied.ts';
 import { FORMER_SUBNETS_FILE } from '../../runtime/networks/held-subnets.ts';
 import { MANAGED_NETWORK_FILE } from '../../runtime/networks/network-marker.ts';
@@ -30,8 +30,6 @@ export const LOCK_FILE = 'lock';
 export const BACKUP_FILE = /^epoch-(\d+)-index-(\d{12})\.snapshot$/;
 /** Matches the files in `backups` that hold a cluster state which a recovery or `rejoin` has replaced. */
 export const DISCARDED_FILE = /^(discarded-epoch-\d+-replica-\d+)(?:-index-\d+)?\.snapshot$/;
-const LOCK_EX = 2;
-const LOCK_NB = 4;
 
 export function dataFiles(dataDir: string) {
   return {
@@ -86,9 +84,8 @@ export function databasePath(dataDir: string, epoch: number): string {
 
 /**
  * Locks the data directory by flock(2), so that only one process uses it, and creates it (0700) if it is missing. Throws
- * TsflannelError (exit 7) if another process holds the lock. The kernel releases the lock when the process ends, however
- * that happens. LevelDB's own lock is not enough: it is a POSIX lock, which a process loses when it opens the database a
- * second time and fails.
+ * TsflannelError (exit 7) if another process holds the lock. LevelDB's own lock is not enough: it is a POSIX lock, which a
+ * process loses when it opens the database a second time and fails.
  */
 export async function lockDirectory(dataDir: string): Promise<AsyncDisposable> {
   await mkdir(dataDir, { recursive: true, mode: 0o700 });
@@ -98,8 +95,7 @@ export async function lockDirectory(dataDir: string): Promise<AsyncDisposable> {
     // An agent also runs on a read-only disk, and flock needs no write access.
     return open(path, 'r').catch(() => Promise.reject(error));
   });
-  const flock = koffi.load('libc.so.6').func('int flock(int fd, int operation)');
-  if (flock(file.fd, LOCK_EX | LOCK_NB) === 0) return file;
+  if (tryLock(file) === 'locked') return file;
   await file.close();
   throw TsflannelError.of(
     'directory-in-use',

@@ -123,7 +123,7 @@ function isSameMount(storage: Storage, first: ContainerMount, second: ContainerM
 
 /** Whether a recreated container keeps a mount whose source the file does not name. */
 function staysUndeclared(storage: Storage, service: Service, mount: ContainerMount): boolean {
-  // Compose hands the old container's volume on to an anonymous volume in the same place.
+  // If the new container has an anonymous volume at this path, Compose mounts the old container's volume there.
   if (mount.type === 'volume' && anonymousTargets(storage, service).includes(mount.target)) return true;
   if (declaredTargets(service).includes(mount.target)) return false;
   // Mounts from `volumes_from` change only with their source container, whose changes are reported separately.

@@ -6,6 +6,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { basename } from 'node:path';
 import type { Readable } from 'node:stream';
+import { readBounded } from '../../lib/async/read-bounded.ts';
 import { EXIT, HostError, messageOf, TsflannelError, userError } from '../../lib/errors.ts';
 import { isInUserNamespace, USER_NAMESPACE_ADVICE } from '../proc/capabilities.ts';
 import { closeAllOnExec } from '../syscalls/close-on-exec.ts';
@@ -72,13 +73,8 @@ function start(tool: string, args: readonly string[], input: string): RunningToo
 }
 
 async function readAll(stream: Readable | null): Promise<string> {
-  let text = '';
-  for await (const chunk of stream?.setEncoding('utf8') ?? []) {
-    text += chunk;
-    if (text.length > OUTPUT_BYTES_MAX)
-      throw new HostError(`it printed more than ${OUTPUT_BYTES_MAX >> 20} MiB`);
-  }
-  return text;
+  const tooLong = (): Error => new HostError(`it printed more than ${OUTPUT_BYTES_MAX >> 20} MiB`);
+  return stream === null ? '' : (await readBounded(stream, OUTPUT_BYTES_MAX, tooLong)).toString();
 }
 
 /** The output of a tool that must succeed. */

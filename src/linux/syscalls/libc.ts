@@ -110,6 +110,7 @@ export const interfaceIndex: (name: string) => number = libc.func(
 );
 /** Creates a pipe, and stores its read end and its write end in `fds`. */
 export const pipe2: (fds: Int32Array, flags: number) => number = libc.func('int pipe2(void *fds, int flags)');
+export const flock: (fd: number, operation: number) => number = libc.func('int flock(int fd, int operation)');
 export const close: (fd: number) => number = libc.func('int close(int fd)');
 
 export interface Malloc {

@@ -4,6 +4,7 @@
  */
 import { type Agent, type IncomingMessage, request } from 'node:http';
 import { deadline, settlesWithin } from '../../lib/async/deadline.ts';
+import { readBounded } from '../../lib/async/read-bounded.ts';
 import { array, DecodeError, Fields, parseJsonBytes, text } from '../../lib/text/strict-json.ts';
 import type { RuntimeName } from '../names.ts';
 import { type Calls, Connection, ConnectionPerCall, SharedConnection } from './connections.ts';
@@ -297,14 +298,8 @@ async function* boundedChunks(response: IncomingMessage): AsyncGenerator<Buffer,
 }
 
 async function readObject(response: IncomingMessage, bytesMax: number = OBJECT_BYTES_MAX): Promise<Buffer> {
-  const chunks: Buffer[] = [];
-  let length = 0;
-  for await (const chunk of boundedChunks(response)) {
-    length += chunk.length;
-    if (length > bytesMax) throw new DecodeError(`larger than ${bytesMax >> 20} MiB`);
-    chunks.push(chunk);
-  }
-  return Buffer.concat(chunks);
+  const tooLong = (): Error => new DecodeError(`larger than ${bytesMax >> 20} MiB`);
+  return await readBounded(boundedChunks(response), bytesMax, tooLong);
 }
 
 /** The error message in the engine's response. */

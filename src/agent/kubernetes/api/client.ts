@@ -9,6 +9,7 @@ import { createGunzip } from 'node:zlib';
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { deadline } from '../../../lib/async/deadline.ts';
+import { readBounded } from '../../../lib/async/read-bounded.ts';
 import { HostError, messageOf } from '../../../lib/errors.ts';
 import {
   DecodeError,
@@ -170,14 +171,8 @@ export class ApiClient {
 }
 
 async function readBody(response: IncomingMessage, bytesMax: number): Promise<Buffer> {
-  const chunks: Buffer[] = [];
-  let bytes = 0;
-  for await (const chunk of decompressed(response)) {
-    bytes += chunk.length;
-    if (bytes > bytesMax) throw new ResponseTooLong(`the response is longer than ${bytesMax} bytes`);
-    chunks.push(chunk);
-  }
-  return Buffer.concat(chunks);
+  const tooLong = (): Error => new ResponseTooLong(`the response is longer than ${bytesMax} bytes`);
+  return await readBounded(decompressed(response), bytesMax, tooLong);
 }
 
 function decompressed(response: IncomingMessage): Readable {

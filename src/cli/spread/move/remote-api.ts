@@ -2,6 +2,7 @@
 import { Agent, type IncomingMessage, request } from 'node:http';
 import type { Duplex } from 'node:stream';
 import { deadline } from '../../../lib/async/deadline.ts';
+import { readBounded } from '../../../lib/async/read-bounded.ts';
 import { EXIT, messageOf, TsflannelError } from '../../../lib/errors.ts';
 import { openObject, type Parser, string } from '../../../lib/text/strict-json.ts';
 import type { Ssh } from './ssh.ts';
@@ -95,18 +96,11 @@ export class RemoteApi {
   }
 
   async #read(response: IncomingMessage): Promise<string> {
-    const chunks: Buffer[] = [];
-    let bytes = 0;
-    try {
-      for await (const chunk of response) {
-        bytes += chunk.length;
-        if (bytes > RESPONSE_BYTES_MAX) throw new Error(`a response exceeds ${RESPONSE_BYTES_MAX >> 20} MiB`);
-        chunks.push(chunk);
-      }
-    } catch (error) {
-      await this.lost(error);
-    }
-    return Buffer.concat(chunks).toString();
+    const tooLong = (): Error => new Error(`a response exceeds ${RESPONSE_BYTES_MAX >> 20} MiB`);
+    const body = await readBounded(response, RESPONSE_BYTES_MAX, tooLong).catch((error: unknown) =>
+      this.lost(error),
+    );
+    return body.toString();
   }
 
   #rejection(reason: string): TsflannelError {
