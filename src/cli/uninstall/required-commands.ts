@@ -3,12 +3,11 @@
  * but reads no script files. Pure.
  */
 
+import { isOperator, shellTokensOf, unquoted } from '../../linux/systemd/exec-words.ts';
+
 /** A program and its arguments, without their quotes. */
 export type Command = readonly string[];
 
-const QUOTED = /"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'/g;
-const TOKEN = new RegExp(`(?:${QUOTED.source}|\\\\.|[^\\s;&|()\`])+|\\|\\||[;&|()\`]`, 'g');
-const OPERATOR = /^[;&|()`]/;
 /** Matches the word that precedes an inline script: `eval`, or a shell option such as `-c` or `-ec`. */
 const BEFORE_SCRIPT = /^(?:-[a-z]*c[a-z]*|eval)$/;
 /** A command substitution between double quotes. */
@@ -20,10 +19,10 @@ const FATAL_BUILTINS = ['exec', '.'];
 
 /** The commands whose failure may fail an Exec line. `line` is without systemd's prefixes, such as "+". */
 export function requiredCommands(line: string): readonly Command[] {
-  const lists = split(line.match(TOKEN) ?? [], (token) => token === ';');
+  const lists = split(shellTokensOf(line), (token) => token === ';');
   return lists
     .filter((list) => !FALLBACK.test(list.join(' ')) || FATAL_BUILTINS.includes(list[0] ?? ''))
-    .flatMap((list) => split(list, (token) => OPERATOR.test(token)))
+    .flatMap((list) => split(list, isOperator))
     .flatMap((words) => withNestedCommands(words.map(unquoted)));
 }
 
@@ -41,8 +40,4 @@ function split(tokens: readonly string[], isSeparator: (token: string) => boolea
     else parts.at(-1)?.push(token);
   }
   return parts;
-}
-
-function unquoted(word: string): string {
-  return word.replace(QUOTED, (quoted) => quoted.slice(1, -1).replace(/\\(["'\\])/g, '$1'));
 }

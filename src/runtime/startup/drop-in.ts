@@ -12,7 +12,8 @@
 import { createHash } from 'node:crypto';
 import { dirname, join } from 'node:path';
 import { LEASE_CACHE_FILE } from '../../cluster/state/leases/lease-cache.ts';
-import { withoutOptions, wordsOf } from './exec-line.ts';
+import { wordsOf } from '../../linux/systemd/exec-words.ts';
+import { withoutOptions } from './exec-line.ts';
 import { commandOfFirstRelease, isOfFirstRelease } from './first-drop-in.ts';
 import { SUBNET_FILE_COPY } from './subnet-file.ts';
 

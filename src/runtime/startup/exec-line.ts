@@ -1,11 +1,6 @@
-/** Splits, expands and compares the command of an Exec line in a systemd unit. Pure. */
+/** Expands and compares the command of an Exec line in a systemd unit. Pure. */
 
-const WORD = /(?:"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\\.|\S)+/g;
-
-/** The words of a command as they are written, with their quotes and variables. */
-export function wordsOf(command: string): readonly string[] {
-  return command.match(WORD) ?? [];
-}
+import { unquoted, wordsOf } from '../../linux/systemd/exec-words.ts';
 
 /** The arguments that the program gets. `$NAME` becomes the words of its value, and `${NAME}` a part of one word. */
 export function argumentsOf(command: string, variable: (name: string) => string): readonly string[] {
@@ -37,8 +32,4 @@ function optionsOf(command: string): readonly string[] {
     options.push(isValue ? `${options.pop()} ${word}` : word);
   }
   return options;
-}
-
-function unquoted(word: string): string {
-  return word.replace(/(["'])(.*?)\1/g, '$2');
 }

@@ -2,6 +2,7 @@
 import { realpath } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { CommandChange, Override } from '../../api/problems/docker-start.ts';
+import { wordsOf } from '../../linux/systemd/exec-words.ts';
 import type { DockerUnit, UnitFile } from './docker-unit.ts';
 import {
   commandIn,
@@ -14,7 +15,7 @@ import {
   wasWrittenFor,
   withoutIpv6Options,
 } from './drop-in.ts';
-import { optionsOnlyIn, wordsOf } from './exec-line.ts';
+import { optionsOnlyIn } from './exec-line.ts';
 
 /** Where systemd looks for a program. */
 const PROGRAM_DIRECTORIES = ['usr/local/sbin', 'usr/local/bin', 'usr/sbin', 'usr/bin', 'sbin', 'bin'];
