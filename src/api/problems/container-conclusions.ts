@@ -1,8 +1,9 @@
 /** The conclusions of `why` and `connections` that follow from the state of a container. Pure. */
+
+import { duration } from '../../lib/text/duration.ts';
 import type { Container } from '../applications.ts';
 import type { Conclusion } from '../why.ts';
 import type { CauseCode } from './cause-codes.ts';
-import { duration } from './cluster.ts';
 import { cause, unknown } from './conclusions.ts';
 import { commandWord } from './definition.ts';
 

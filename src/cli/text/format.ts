@@ -1,11 +1,12 @@
-/** Text for people: tables, lists of names and values, wrapped sentences, durations and counts. Pure. */
+/** Text for people: tables, lists of names and values, wrapped sentences, times and counts. Pure. */
 import { type PathKind, pathStateText } from '../../api/path-kinds.ts';
 import type { PathStatus, PeerStatus, Problem } from '../../api/status.ts';
+import { duration } from '../../lib/text/duration.ts';
 import { adviceText } from './advice-text.ts';
 import { forTerminal, type Paint } from './paint.ts';
 import { wrap } from './wrap.ts';
 
-export { type Paint, wrap };
+export { duration, type Paint, wrap };
 
 /** The colour of every state that a host, a path or a route can have. */
 const STATE_COLOURS = {
@@ -122,18 +123,6 @@ export function fromNow(time: string | null): string {
 /** An ISO 8601 time without milliseconds, in the form that `lease ls --at` takes. */
 export function moment(time: string): string {
   return time.replace(/\.\d+Z$/, 'Z');
-}
-
-/** A rounded duration: `340 ms`, `12 s`, `5 min`, `3 h`, `2 days`. */
-export function duration(ms: number): string {
-  if (ms < 1_000) return `${Math.round(ms)} ms`;
-  const steps = [
-    { unit: 'days', ms: 86_400_000 },
-    { unit: 'h', ms: 3_600_000 },
-    { unit: 'min', ms: 60_000 },
-  ];
-  const step = steps.find((candidate) => ms >= 2 * candidate.ms) ?? { unit: 's', ms: 1_000 };
-  return `${Math.floor(ms / step.ms)} ${step.unit}`;
 }
 
 /** A rounded amount of data, in the decimal units by which providers bill: `340 B`, `1.5 GB`. */

@@ -9,7 +9,6 @@ import type {
 } from '../../api/applications.ts';
 import { addressesOf, endName } from '../../api/connections.ts';
 import { outdatedAddressFix } from '../../api/denials.ts';
-import { duration } from '../../api/problems/cluster.ts';
 import { cause } from '../../api/problems/conclusions.ts';
 import { containerFault } from '../../api/problems/container-conclusions.ts';
 import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
@@ -17,6 +16,7 @@ import type { Conclusion, Listeners } from '../../api/why.ts';
 import { groupBy } from '../../lib/collections/group-by.ts';
 import { cached } from '../../lib/collections/immutable.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
+import { duration } from '../../lib/text/duration.ts';
 import {
   hostNames,
   nameAfterTasks,
