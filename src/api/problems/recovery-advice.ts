@@ -3,8 +3,8 @@ import { shellWord } from '../../lib/text/shell-word.ts';
 import type { Traits } from '../status.ts';
 
 /**
- * The warning that follows every advice to recover. The host must be trusted because it creates the new CA, and
- * because a learner's copy of the state is unverified.
+ * The warning for advice to recover on a host that is, or may be, a learner. The host must be trusted because it
+ * creates the new CA, and because a learner's copy of the state is unverified.
  */
 export const LEARNER_TAKES_OVER =
   'Recovering on a learner hands it the cluster, so choose only a host that you trust.';

@@ -1,4 +1,4 @@
-/** Quotes a path or another text as one word of a command that users paste into a shell, often as root. Pure. */
+/** Quotes any text as one word for a POSIX shell: in advice that users paste, and in commands that run over SSH. Pure. */
 export function shellWord(text: string): string {
   return /^[\w%+,./:=@-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 }

@@ -128,7 +128,7 @@ function cutOffNotes(gateway: Gateway): readonly string[] {
   const { config, clientLinks } = gateway;
   const bridges = clientLinks
     .filter(({ ports }) => ports.some(isContainerPort))
-    // Skip a bridge that is the host's uplink, because its containers use the LAN's router.
+    // Skip an uplink, because its containers use the LAN's router, unless it is a container runtime's own bridge.
     .filter(({ name }) => isContainerBridge(config, name) || !uplinksOf(config).includes(name));
 
   const places = bridges.flatMap(({ name, ranges }) => {
