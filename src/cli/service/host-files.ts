@@ -11,16 +11,11 @@ import { readdir, readFile, rm, rmdir } from 'node:fs/promises';
 import { join, relative } from 'node:path';
 import { systemReason } from '../../lib/errors.ts';
 import { writeFileAtomic } from '../../lib/files/atomic-file.ts';
+import { NETWORKD_DROP_IN, removeNetworkdDropIn } from '../../migrate/networkd-drop-in.ts';
 
 const FIREWALLD_SERVICE = '/usr/lib/firewalld/services/tsflannel.xml';
 /** The directories that hold nothing but tsflannel's files, innermost first. */
 const OWN_DIRECTORIES = ['/usr/share/tsflannel/firewalld', '/usr/share/tsflannel'];
-/**
- * A drop-in that releases up to 0.3.0 installed. It is removed, because it also made systemd-networkd keep routes that
- * the administrator had changed.
- */
-const NETWORKD_DROP_IN = '/usr/lib/systemd/networkd.conf.d/tsflannel.conf';
-const NETWORKD_DROP_IN_SHA256 = '0606e2f6d6ba0c6d027d0b03d625b34e4607e598dde6dbcd06788426e4b3b025';
 /** Part of the file format: the start of a copy's last line, after the comment sign. */
 const COPY_NOTE = 'tsflannel updates this file unless it is edited. SHA-256 of the lines above:';
 
@@ -108,19 +103,6 @@ function tryWrite(path: string, text: string): Promise<boolean> {
 
 function sha256(text: string): string {
   return createHash('sha256').update(text).digest('hex');
-}
-
-/** Removes the obsolete drop-in of systemd-networkd unless it was edited. Returns a note if the file was there. */
-async function removeNetworkdDropIn(): Promise<readonly string[]> {
-  const found = await readIfPresent(NETWORKD_DROP_IN);
-  if (found === undefined) return [];
-  if (sha256(found) !== NETWORKD_DROP_IN_SHA256) return [`Kept ${NETWORKD_DROP_IN}, which was edited.`];
-  try {
-    await rm(NETWORKD_DROP_IN);
-  } catch (error) {
-    return [`Cannot remove the obsolete ${NETWORKD_DROP_IN}: ${systemReason(error)}. Remove it yourself.`];
-  }
-  return [`Removed the obsolete ${NETWORKD_DROP_IN}. This takes effect when systemd-networkd next starts.`];
 }
 
 /** The texts of the files below `shipped`, by their paths on the host. */

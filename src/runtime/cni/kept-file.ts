@@ -1,14 +1,14 @@
 /**
  * The "kept file": the CNI configuration that the agent maintains. It is a regular file, which other installers may
  * read and edit. Its key `tsflannel` (the mark) tells it from a copy that the user has saved from `docker-opts`.
- * Version 0.7.0 had a link into the run directory instead, which the first write replaces.
  */
 import { existsSync } from 'node:fs';
-import { readlink, rm } from 'node:fs/promises';
+import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { writeFileAtomic } from '../../lib/files/atomic-file.ts';
 import { parseJsonBytes, unlessMalformed } from '../../lib/text/strict-json.ts';
+import { isFormerLink, removeFormerTarget } from '../../migrate/cni-link.ts';
 import {
   CNI_BYTES_MAX,
   type CniLease,
@@ -51,7 +51,7 @@ export async function writeKeptFile(
   const found = bytes && unlessMalformed(() => parseJsonBytes(bytes, CNI_BYTES_MAX));
   if (isDeepStrictEqual(found, wanted) && !(await isFormerLink(root, settings))) return false;
   await writeFileAtomic(path, `${JSON.stringify(wanted, null, 2)}\n`, { mode: 0o644, parentMode: 0o755 });
-  await rm(formerTarget(root, settings), { force: true });
+  await removeFormerTarget(root, settings);
   return true;
 }
 
@@ -91,7 +91,7 @@ export async function withdrawKeptFile(root: string, settings: CniSettings): Pro
 export async function removeKeptFile(root: string, settings: CniSettings): Promise<readonly string[]> {
   if (!(await hasKeptFile(root, settings))) return [];
   await rm(join(root, settings.path));
-  await rm(formerTarget(root, settings), { force: true });
+  await removeFormerTarget(root, settings);
   return [settings.path];
 }
 
@@ -100,14 +100,6 @@ function markOf({ runDir, replaced }: CniSettings): CniMark {
   return { runDir, ...(inherited && { inherited }) };
 }
 
-async function isFormerLink(root: string, settings: CniSettings): Promise<boolean> {
-  return (await readlink(join(root, settings.path)).catch(() => null)) === formerTarget(root, settings);
-}
-
 function readyFile(root: string, { runDir }: CniSettings): string {
   return join(root, runDir, 'network-ready');
-}
-
-function formerTarget(root: string, { runDir }: CniSettings): string {
-  return join(root, runDir, 'cni.conflist');
 }

@@ -13,8 +13,8 @@ import { createHash } from 'node:crypto';
 import { dirname, join } from 'node:path';
 import { LEASE_CACHE_FILE } from '../../cluster/state/leases/lease-cache.ts';
 import { wordsOf } from '../../linux/systemd/exec-words.ts';
+import { commandOfEarlierFormat, isOfFirstRelease, wrappedCommand } from '../../migrate/docker-drop-in.ts';
 import { withoutOptions } from './exec-line.ts';
-import { commandOfFirstRelease, isOfFirstRelease } from './first-drop-in.ts';
 import { SUBNET_FILE_COPY } from './subnet-file.ts';
 
 /** The texts of a unit and its drop-ins, in the order in which systemd applies them. */
@@ -102,7 +102,7 @@ export function isUnedited(text: string): boolean {
 export function wasWrittenFor(text: string, command: string): boolean {
   const [, digest, settings = ''] = CHECKSUM.exec(text) ?? [];
   const [before] = settings.split('\nExecStart=\n');
-  const lines = [onLease(command), inShell(command)];
+  const lines = [onLease(command), wrappedCommand(commandToCopy(command))];
   return lines.some((line) => digest === sha256(`${before}\nExecStart=\nExecStart=${line}\n`));
 }
 
@@ -120,9 +120,7 @@ export function refreshesItself(text: string): boolean {
 export function commandIn(text: string): string | undefined {
   const line = execStart([text]);
   if (line === undefined || !line.includes('FLANNEL_')) return undefined;
-  if (wordsOf(line).includes(OPTIONS_WORD)) return commandToCopy(line);
-  const wrapper = /\/bin\/sh -c 'exec "\$\$0" [^']*'\s*/;
-  return commandToCopy(wrapper.test(line) ? line.replace(wrapper, '') : commandOfFirstRelease(line));
+  return commandToCopy(wordsOf(line).includes(OPTIONS_WORD) ? line : commandOfEarlierFormat(line));
 }
 
 /** The paths that an unedited drop-in reads. A first-release drop-in names no data directory, so the default is used. */
@@ -182,12 +180,6 @@ const LEASE_OPTIONS = `$$\{FLANNEL_SUBNET:+--bip=$$FLANNEL_SUBNET} \\
 
 function onLease(command: string): string {
   return `${commandToCopy(command)} ${OPTIONS_WORD}`;
-}
-
-/** The ExecStart of the releases from 0.2.0 to 0.9.0, in which a shell added the options. */
-function inShell(command: string): string {
-  const shell = `/bin/sh -c 'exec "$$0" "$$@" ${LEASE_OPTIONS}' \\\n  `;
-  return commandToCopy(command).replace(/^[-+!|]*/, (prefix) => `${prefix}${shell}`);
 }
 
 /**

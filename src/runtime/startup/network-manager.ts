@@ -2,10 +2,9 @@
  * The files that keep NetworkManager away from tsflannel's devices, and from docker0 while that bridge has the host's
  * subnet. NetworkManager adopts them otherwise, and removes their addresses at "nmcli networking off" or a suspend.
  *
- * Each file has a `[device]` section of its own. Adding to `unmanaged-devices`, as releases up to 0.10.0 did, takes down a
- * device with an active profile, and disables a list that has only exceptions. `root` is `/` except in tests.
+ * Each file has a `[device]` section of its own. Adding to `unmanaged-devices` instead would take down a
+ * device with an active profile, and disable a list that has only exceptions. `root` is `/` except in tests.
  */
-import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -15,6 +14,7 @@ import { packagePath } from '../../lib/program/package-path.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
 import { deviceList } from '../../linux/network-manager/devices.ts';
 import { releaseAndReload } from '../../linux/network-manager/reload.ts';
+import { isFormerNetworkManagerFile } from '../../migrate/network-manager.ts';
 import { DEFAULT_DEVICE } from '../names.ts';
 import type { DockerUnit } from './docker-unit.ts';
 import { readInstalledDropIn } from './installed-drop-in.ts';
@@ -34,12 +34,6 @@ const DOCKER0_TEXT = `# Written by tsflannel while docker0 has the subnet of thi
 match-device=interface-name:${DEFAULT_DEVICE}
 managed=0
 `;
-/** The SHA-256 digests of the files that releases up to 0.10.0 wrote: DOCKER0_FILE, and two versions of DEVICES_FILE. */
-const FORMER_DIGESTS: readonly string[] = [
-  '55ac470af93b5770e50304a543949f29f0e392b3253e0d7f4db84436dc073aec',
-  '02c5e3d7e873043e6a4c3b35935c702d1d292d26aa55b1d256530469e136164f',
-  'e48ec774a15f82a6cbff729124f74361e89fa2664ef09db81f430072bca61004',
-];
 
 /**
  * The result of an update, with notes for the user. Failures become notes too, because a problem with NetworkManager
@@ -105,7 +99,7 @@ export async function refreshNetworkManager(
  */
 export async function releaseDocker0(root: string): Promise<Outcome> {
   const found = await new HostFiles(root).text(DOCKER0_FILE);
-  if (found !== DOCKER0_TEXT && !isOfEarlierRelease(found)) return UNCHANGED;
+  if (found !== DOCKER0_TEXT && !isFormerNetworkManagerFile(found)) return UNCHANGED;
 
   try {
     await rm(join(root, DOCKER0_FILE));
@@ -118,7 +112,7 @@ export async function releaseDocker0(root: string): Promise<Outcome> {
 
 async function updateFile(root: string, path: string, text: string, isWanted: boolean): Promise<Outcome> {
   const files = new HostFiles(root);
-  const isDue = (await files.exists(path)) ? isOfEarlierRelease(await files.text(path)) : isWanted;
+  const isDue = (await files.exists(path)) ? isFormerNetworkManagerFile(await files.text(path)) : isWanted;
   if (!isDue) return UNCHANGED;
 
   try {
@@ -143,8 +137,4 @@ async function excludedDevices(root: string): Promise<readonly string[]> {
     const [section = ''] = /^\[device-tsflannel.*\nmatch-device=.*\nmanaged=0$/m.exec(text ?? '') ?? [];
     return deviceList(section, 'match-device');
   });
-}
-
-function isOfEarlierRelease(text: string | null): boolean {
-  return text !== null && FORMER_DIGESTS.includes(createHash('sha256').update(text).digest('hex'));
 }

@@ -1,4 +1,7 @@
-/** Recognizes the drop-ins of the first release, which have no checksum and add their options without the shell wrapper. Pure. */
+/**
+ * Recognizes the earlier formats of Docker's drop-in, which `docker-opts --refresh` converts. That of the first release has
+ * no checksum, and appends the lease's options to the command. From 0.2.0 to 0.9.0, a shell around dockerd adds them. Pure.
+ */
 import { createHash } from 'node:crypto';
 
 /** The SHA-256 digests of the first release's drop-ins, without the path and command that differ between hosts. */
@@ -8,6 +11,11 @@ const DIGESTS: ReadonlySet<string> = new Set([
   'e9f251df8354ce88a8059b1d8d1945df147c651c015a2a958dfc352c57abcbe9',
   '43d65d6e744e62870689540d427f05db5f072937b019096754346452b442c1a0',
 ]);
+
+/** The shell of 0.2.0 to 0.9.0, as it stands before Docker's command. */
+const WRAPPER = `/bin/sh -c 'exec "$$0" "$$@" $$\{FLANNEL_SUBNET:+--bip=$$FLANNEL_SUBNET} \\
+  $$\{FLANNEL_MTU:+--mtu=$$FLANNEL_MTU} $$\{FLANNEL_IPV6_SUBNET:+--ipv6 --fixed-cidr-v6=$$FLANNEL_IPV6_SUBNET}' \\
+  `;
 
 /** Whether the text is an unedited drop-in of the first release for this command. */
 export function isOfFirstRelease(found: string, command: string): boolean {
@@ -22,11 +30,17 @@ export function isOfFirstRelease(found: string, command: string): boolean {
   return DIGESTS.has(createHash('sha256').update(common).digest('hex'));
 }
 
-/**
- * Docker's own command in the ExecStart of a first-release drop-in, without tsflannel's options. Only the drop-in
- * shipped with that release wraps the command in a shell.
- */
-export function commandOfFirstRelease(line: string): string {
+/** The ExecStart that 0.2.0 to 0.9.0 wrote for a command. */
+export function wrappedCommand(command: string): string {
+  return command.replace(/^[-+!|]*/, (prefix) => `${prefix}${WRAPPER}`);
+}
+
+/** Docker's own command in an ExecStart of either earlier format, without tsflannel's options. */
+export function commandOfEarlierFormat(line: string): string {
+  const wrapper = /\/bin\/sh -c 'exec "\$\$0" [^']*'\s*/;
+  if (wrapper.test(line)) return line.replace(wrapper, '');
+
+  // Of the first release's drop-ins, only the shipped one has the command inside a shell.
   const [, inShell] = /^\/bin\/sh -c 'exec (.*)'$/.exec(line) ?? [];
   return withoutAdded(inShell?.replaceAll('$$', '$') ?? line);
 }
