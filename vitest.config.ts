@@ -4,14 +4,7 @@ import { defineConfig, type Plugin, type TestProjectInlineConfiguration } from '
 import { describeNeeds } from './test/long/piece.ts';
 import { PIECES } from './test/long/pieces.ts';
 import { PROGRAM, previousRelease } from './test/support/releases/previous.ts';
-import {
-  FULL_LISTS_RELEASE,
-  LEVEL_6_RELEASE,
-  LEVEL_7_RELEASE,
-  LEVEL_8_RELEASE,
-  LEVEL_9_RELEASE,
-  RELEASES,
-} from './test/support/releases/releases.ts';
+import { RELEASES } from './test/support/releases/releases.ts';
 import { builtModules } from './test/support/vitest/built-modules.ts';
 import { proxySettings } from './test/support/vitest/environment.ts';
 import { currentPlan } from './test/support/vitest/run-plan.ts';
@@ -196,7 +189,11 @@ export default defineConfig({
         project('integration-mocking', { ...FIRST, include: INTEGRATION_MOCKING, isolate: true }),
         project('integration', {
           ...FIRST,
-          include: ['test/integration/**/*.test.ts', 'test/released/{surface,log}.test.ts'],
+          include: [
+            'test/integration/**/*.test.ts',
+            'test/released/{surface,log}.test.ts',
+            'test/released/stored/*.test.ts',
+          ],
           exclude: INTEGRATION_MOCKING,
         }),
       ),
@@ -208,14 +205,7 @@ export default defineConfig({
       ...(IS_LONG ? RELEASES : [PREVIOUS_RELEASE]).map((release) =>
         project(`upgrade-${release}`, {
           ...THEN,
-          include: [
-            'test/lab/upgrade/upgrade.test.ts',
-            ...(release === LEVEL_6_RELEASE ? ['test/lab/upgrade/level-6.long.test.ts'] : []),
-            ...(release === LEVEL_7_RELEASE ? ['test/lab/upgrade/level-7.long.test.ts'] : []),
-            ...(release === LEVEL_8_RELEASE ? ['test/lab/upgrade/level-8.long.test.ts'] : []),
-            ...(release === LEVEL_9_RELEASE ? ['test/lab/upgrade/{level-9,port-ranges}.long.test.ts'] : []),
-            ...(release === FULL_LISTS_RELEASE ? ['test/lab/upgrade/large-cluster.long.test.ts'] : []),
-          ],
+          include: [testsIn('lab/upgrade')],
           env: { ...OFFLINE, TSFLANNEL_TEST_RELEASE: release },
         }),
       ),

@@ -1,5 +1,5 @@
 /**
- * The lifecycle of Docker's drop-in on a host with systemd, from 0.8.0 to undoing the move of docker0. Only in the long
+ * The lifecycle of Docker's drop-in on a host with systemd, from an upgrade to undoing the move of docker0. Only in the long
  * run.
  */
 import { describe, expect, test } from 'vitest';
@@ -9,8 +9,8 @@ import { type DebianRoot, PROGRAM } from '../support/docker/debian-root.ts';
 import { becomes, eventually, until } from '../support/eventually.ts';
 import { useLab } from '../support/lab/use-lab.ts';
 import { importImage, readPage } from '../support/manual/manual.ts';
-import { wrappingDropIn } from '../support/releases/old-drop-in.ts';
-import { releasePath } from '../support/releases/releases.ts';
+import { oldDropIn, wrappingDropIn } from '../support/releases/old-drop-in.ts';
+import { OLDEST_SUPPORTED, releasePath } from '../support/releases/releases.ts';
 
 const DROP_INS = '/etc/systemd/system/docker.service.d';
 const DROP_IN = `${DROP_INS}/tsflannel.conf`;
@@ -18,6 +18,7 @@ const APPLY = 'tsflannel docker-opts --format dropin --apply';
 const RESTART = 'systemctl daemon-reload; systemctl reset-failed; systemctl restart docker';
 const OLD_PROGRAM = '/usr/local/package';
 const TCP = '-H tcp://127.0.0.1:2375';
+const PLACES = { dataDir: '/var/lib/tsflannel', subnetFile: '/run/flannel/other.env' };
 
 let root: DebianRoot;
 let probes = 0;
@@ -57,7 +58,7 @@ describe("Docker's drop-in", { timeout: 300_000 }, () => {
   useLab(async (lab) => {
     root = await bootDockerHost(lab, await lab.l2('x'), 'a', '10.99.1.11');
     await importImage(root, 'box', [], ['/bin/busybox']);
-    await root.put(releasePath('0.8.0', 'build.tgz'), '/usr/local');
+    await root.put(releasePath(OLDEST_SUPPORTED, 'build.tgz'), '/usr/local');
     await root.shell(`
       tar -xzf /usr/local/build.tgz -C /usr/local
       ln -s ${PROGRAM}/node_modules ${OLD_PROGRAM}
@@ -65,9 +66,9 @@ describe("Docker's drop-in", { timeout: 300_000 }, () => {
       mkdir -p ${DROP_INS} /etc/docker`);
     await useProgram(OLD_PROGRAM);
     await override(TCP);
-    await root.shell(
-      `tsflannel init --detach --subnet-file /run/flannel/other.env --timeout 120s; ${APPLY}; ${RESTART}`,
-    );
+    await root.shell(`tsflannel init --detach --subnet-file ${PLACES.subnetFile} --timeout 120s; ${APPLY}`);
+    await root.run(['tee', DROP_IN], { input: oldDropIn(`dockerd -H fd:// ${TCP}`, PLACES) });
+    await root.shell(RESTART);
   });
 
   test('an upgrade prints a change that the drop-in of 0.8.0 hides, and leaves it to the user', async () => {
@@ -86,22 +87,14 @@ describe("Docker's drop-in", { timeout: 300_000 }, () => {
   });
 
   test('a start of Docker converts the drop-in of 0.9.0, and that start has the lease', async () => {
-    const places = { dataDir: '/var/lib/tsflannel', subnetFile: '/run/flannel/other.env' };
-    await root.run(['tee', DROP_IN], { input: wrappingDropIn(`dockerd -H fd:// ${TCP}`, places) });
+    await root.run(['tee', DROP_IN], { input: wrappingDropIn(`dockerd -H fd:// ${TCP}`, PLACES) });
     await root.shell(`rm -f ${OPTIONS_FILE}`);
     expect(await commandAfterRestart()).toContain(TCP);
     expect(await root.shell('systemctl show --value --property ExecStart docker')).toContain('path=dockerd ');
   });
 
-  test('after a downgrade to 0.9.0 Docker starts with --bip, and takes up a changed override', async () => {
-    await root.shell('mkdir /usr/local/0.9.0');
-    await root.put(releasePath('0.9.0', 'build.tgz'), '/usr/local/0.9.0');
-    await root.shell(`
-      cd /usr/local/0.9.0
-      tar -xzf build.tgz
-      ln -s ${PROGRAM}/node_modules package
-      chmod +x package/dist/src/main.js`);
-    await useProgram('/usr/local/0.9.0/package');
+  test('after a downgrade Docker starts with --bip, and takes up a changed override', async () => {
+    await useProgram(OLD_PROGRAM);
     await override('--label rack=6');
     expect(await commandAfterRestart()).toMatch(/ --label rack=6 --bip=\S+ --mtu=\d+\n$/);
     await useProgram(PROGRAM);
@@ -130,14 +123,7 @@ describe("Docker's drop-in", { timeout: 300_000 }, () => {
     );
     expect(await commandAfterRestart()).toContain('rack=7');
     await becomes('the warnings', warnings, /The refresh of the drop-in timed out, so Docker/);
-  });
-
-  test('after a downgrade Docker starts, and 0.8.0 can replace the drop-in', async () => {
-    await useProgram(OLD_PROGRAM);
-    expect(await commandAfterRestart()).toContain('rack=7');
-    expect(await root.shell(APPLY)).toContain(`Wrote ${DROP_IN}`);
     await useProgram(PROGRAM);
-    await root.shell('tsflannel docker-opts --refresh');
   });
 
   test('Docker starts after a package has moved dockerd', async () => {

@@ -11,6 +11,7 @@ import { difference } from '../support/lab/host-state.ts';
 import { useLab } from '../support/lab/use-lab.ts';
 import { VPN_RANGE } from '../support/lab/vpn-client.ts';
 import { codeBlock, commands, readPage } from '../support/manual/manual.ts';
+import { OLDEST_SUPPORTED } from '../support/releases/releases.ts';
 import { buildSite, type ExistingHost, runServer, type Site } from './existing-hosts/hosts.ts';
 import { installRelease, installThisBuild, uninstall } from './existing-hosts/install.ts';
 import { interruptions, recordSite, type SiteRecord } from './existing-hosts/record.ts';
@@ -41,7 +42,7 @@ test('host.md lists the interfaces whose addresses may change', () => {
     expect(readPage('../reference/host.md')).toContain(`\n| \`${name}\` |`);
 });
 
-describe.each([THIS_BUILD, '0.9.0', '0.10.0'])('hosts that begin with %s', { timeout: 600_000 }, (first) => {
+describe.each([THIS_BUILD, OLDEST_SUPPORTED])('hosts that begin with %s', { timeout: 600_000 }, (first) => {
   let site: Site;
   let baseline: SiteRecord;
 
@@ -145,11 +146,7 @@ describe.each([THIS_BUILD, '0.9.0', '0.10.0'])('hosts that begin with %s', { tim
     await onEach(({ root }) => type(root, codeBlock(README, '--format dropin --apply')));
     await onEach(serversRun);
 
-    if (first === THIS_BUILD) return await expectHealthyMembers();
-
-    // These releases have no gateway filter, so the upgrade has something to close.
-    const { connections } = await connectedRecord();
-    expect(PAST_THE_GATEWAY.filter((name) => connections.has(name))).toEqual(PAST_THE_GATEWAY);
+    await expectHealthyMembers();
   });
 
   test("the administrator saves the rules again, with tsflannel's", async () => {
@@ -157,7 +154,7 @@ describe.each([THIS_BUILD, '0.9.0', '0.10.0'])('hosts that begin with %s', { tim
   });
 
   if (first !== THIS_BUILD)
-    test("the upgrade interrupts nothing, and closes the containers to the gateway's client", async () => {
+    test('the upgrade interrupts nothing', async () => {
       await withoutInterruption(async (root) =>
         expect(await installThisBuild(root)).not.toContain('NetworkManager was not'),
       );

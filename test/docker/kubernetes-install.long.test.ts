@@ -121,11 +121,11 @@ describe('the manifest on a new cluster', { timeout: 3 * START_MS }, () => {
     );
   });
 
-  test('a downgrade to 0.7.0 and the upgrade from it lose no ping, and the link becomes a file', async () => {
+  test('a downgrade to an earlier release and the upgrade from it lose no ping', async () => {
     const losses = await workload.lossesDuring(async () => {
       await cluster.followGuide('set image', FORMER_IMAGE);
       await cluster.rolledOut();
-      expect(await cluster.cniFolders()).toEqual(['09-tsflannel.conflist@']);
+      expect(await cluster.cniFolders()).toEqual(['09-tsflannel.conflist']);
       await cluster.followGuide('set image');
       await cluster.rolledOut();
       expect(await cluster.cniFolders()).toEqual(['09-tsflannel.conflist']);

@@ -11,13 +11,7 @@ import {
   installFlannel,
   NETWORK,
 } from '../support/kubernetes/flannel.ts';
-import {
-  AGENT_IMAGE,
-  DAEMON_SET,
-  FORMER_IMAGE,
-  ManifestLab,
-  NODE_NAMES,
-} from '../support/kubernetes/manifest-lab.ts';
+import { AGENT_IMAGE, DAEMON_SET, ManifestLab, NODE_NAMES } from '../support/kubernetes/manifest-lab.ts';
 import type { Workload } from '../support/kubernetes/workload.ts';
 import type { Lab } from '../support/lab/lab.ts';
 import { useLab } from '../support/lab/use-lab.ts';
@@ -144,16 +138,13 @@ describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
     expect(await cluster.ownState()).toBe('');
   });
 
-  test("after 0.7.0's takeover, a new image replaces the link and keeps the filters", async () => {
+  test("in a DaemonSet with the patch of 0.7.0's takeover, the agent writes its own CNI configuration", async () => {
     await cluster.followGuide('flannel-ds.yaml | kubectl replace');
     await expectSeamless(async () => {
       await cluster.plane.kubectl(
-        `patch ${DAEMON_SET} -p "$(sed 's|image: .*|image: ${FORMER_IMAGE}|' ${FORMER_PATCH})"`,
+        `patch ${DAEMON_SET} -p "$(sed 's|image: .*|image: ${AGENT_IMAGE}|' ${FORMER_PATCH})"`,
       );
       await setStrategy(ALL_AT_ONCE);
-      await cluster.rolledOut();
-      expect(await cluster.cniFolders()).toEqual(['09-tsflannel.conflist@ 10-flannel.conflist']);
-      await cluster.followGuide('set image');
       await cluster.rolledOut();
     });
     expect(await cluster.cniFolders()).toEqual(['09-tsflannel.conflist 10-flannel.conflist']);

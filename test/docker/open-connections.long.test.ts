@@ -1,6 +1,6 @@
 /**
  * Holds permitted TCP connections open on every path while conntrack or the rules lose them, with real Docker. Some cannot
- * survive that with any version, such as those with NAT, so this build is compared with two releases. Only in the long run.
+ * survive that with any version, such as those with NAT, so this build is compared with a release. Only in the long run.
  */
 import { setTimeout } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
@@ -26,11 +26,9 @@ import { exchange } from '../support/lab/rolling-upgrade.ts';
 import { isBlocked } from '../support/lab/sockets.ts';
 import { useLab } from '../support/lab/use-lab.ts';
 import { unpackReleasedBuild } from '../support/releases/build.ts';
+import { OLDEST_SUPPORTED } from '../support/releases/releases.ts';
 import { composeLabels, labelOptions } from '../support/samples/restricted.ts';
 
-/** The last release that picked up every connection, and the first that did not. */
-const LENIENT = '0.5.0';
-const STRICT = '0.6.0';
 const THIS_BUILD = 'this build';
 const INTERNET = '203.0.113.50';
 const EXPIRY_SECONDS = 3;
@@ -45,7 +43,7 @@ interface Site {
 
 const outcomes = new Map<string, ReadonlyMap<string, Outcome>>();
 
-describe.each([LENIENT, STRICT, THIS_BUILD])('with %s', (version) => {
+describe.each([OLDEST_SUPPORTED, THIS_BUILD])('with %s', (version) => {
   let lab: Lab;
   useLab(async (created) => {
     lab = created;
@@ -66,14 +64,14 @@ describe.each([LENIENT, STRICT, THIS_BUILD])('with %s', (version) => {
   });
 });
 
-test(`no connection hangs that did not with ${LENIENT}`, () => {
-  const hangingBefore = namesWith(LENIENT, 'hangs');
+test(`no connection hangs that did not with ${OLDEST_SUPPORTED}`, () => {
+  const hangingBefore = namesWith(OLDEST_SUPPORTED, 'hangs');
   expect(namesWith(THIS_BUILD, 'hangs').filter((name) => !hangingBefore.includes(name))).toEqual([]);
 });
 
-test(`every connection works that did with ${STRICT}`, () => {
+test(`every connection works that did with ${OLDEST_SUPPORTED}`, () => {
   const working = namesWith(THIS_BUILD, 'works');
-  expect(namesWith(STRICT, 'works').filter((name) => !working.includes(name))).toEqual([]);
+  expect(namesWith(OLDEST_SUPPORTED, 'works').filter((name) => !working.includes(name))).toEqual([]);
 });
 
 /** Leaves out busy connections with NAT, whose fate depends on which side happens to send next. */

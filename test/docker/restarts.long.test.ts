@@ -11,14 +11,12 @@ import { ENGINES, pathOf, startEngine } from '../support/docker/docker-engine.ts
 import { becomes, passes, until } from '../support/eventually.ts';
 import { AgentWithCgroups } from '../support/lab/agent-with-cgroups.ts';
 import { useLab } from '../support/lab/use-lab.ts';
-import { LEVEL_7_RELEASE, releasePath } from '../support/releases/releases.ts';
 
 const NGINX = '/var/cache/tsflannel-nginx/bookworm/usr/sbin/nginx';
 const SERVER = fileURLToPath(new URL('../../dist/test/support/dns-server.js', import.meta.url));
 const DNS_CLIENT = fileURLToPath(new URL('../../dist/test/support/dns-client.js', import.meta.url));
 const RESOLVER = '10.99.1.1';
 const ROUNDS = 20;
-const PROGRAM = '/usr/local/lib/node_modules/tsflannel';
 const KILL = 'systemctl kill --kill-who=main --signal=KILL tsflannel';
 const NGINX_CONF = `
   daemon off; master_process off; user root; error_log stderr; pid /nginx.pid; events {}
@@ -182,43 +180,5 @@ END
     await stores(root, '5');
     await root.shell(`docker rm --force nginx; tsflannel ${command}`);
     await holdsNothing();
-  });
-});
-
-describe('changing between 0.2.0 and this version', () => {
-  const [OLD, NEW] = ['/opt/package', PROGRAM];
-  let root: DebianRoot;
-
-  const link = (program: string): string => `ln -sf ${program}/dist/src/main.js /usr/local/bin/tsflannel`;
-
-  useLab(async (lab) => {
-    root = await DebianRoot.start(lab, await lab.l2('lan'));
-    await root.installProgram();
-    await root.put(releasePath(LEVEL_7_RELEASE, 'build.tgz'), '/opt');
-    await root.shell(`
-      tar -xzf /opt/build.tgz -C /opt; ln -s ${NEW}/node_modules ${OLD}; ${link(OLD)}
-      rm /etc/resolv.conf; echo nameserver 127.0.0.1 >/etc/resolv.conf
-      tsflannel init --name a --iface eth0 --detach`);
-  });
-
-  test.each([
-    ['the unit of this version stays', ':', '5'],
-    [
-      'the unit has no store',
-      "sed -i '/^FileDescriptorStoreMax/d' /etc/systemd/system/tsflannel.service",
-      '0',
-    ],
-  ])('DNS works after an upgrade, and after a downgrade in which %s', async (_, changeUnit, stored) => {
-    const resolved = async (): Promise<string> =>
-      (await root.shell('getent ahostsv4 a.tsflannel.internal')).split(' ')[0] ?? '';
-    await root.shell(`${link(NEW)}; systemctl restart tsflannel`);
-    expect(await resolved()).toBe(root.host.address);
-    await stores(root, '5');
-    await root.shell(`${link(OLD)}; ${changeUnit}; systemctl daemon-reload; systemctl restart tsflannel`);
-    expect(await resolved()).toBe(root.host.address);
-    await stores(root, stored);
-    await becomes('the status', async () => JSON.parse(await root.shell('tsflannel status --json')), {
-      problems: [],
-    });
   });
 });

@@ -1,22 +1,19 @@
 /**
  * Podman 5 on a host with systemd and firewalld that has nftables and no iptables, through a reboot. Its peer
- * has no runtime. Also an upgrade and a downgrade without the modules of iptables. Only in the long run.
+ * has no runtime. Only in the long run.
  */
-import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import type { Status } from '../../src/api/status.ts';
 import { DebianRoot } from '../support/docker/debian-root.ts';
 import { startFirewalld } from '../support/docker/firewalld.ts';
 import { installPodman } from '../support/docker/podman.ts';
 import { becomes, passes } from '../support/eventually.ts';
-import { Agent, executable } from '../support/lab/agent.ts';
+import { Agent } from '../support/lab/agent.ts';
 import { configFile } from '../support/lab/cluster.ts';
-import { installTools, WITHOUT_MODULES } from '../support/lab/firewall-tools.ts';
 import { siteWithClient } from '../support/lab/forwarded-ports.ts';
 import type { Container, Host, Lab } from '../support/lab/lab.ts';
-import { arrives, isBlocked, listen, PORT, seenAs } from '../support/lab/sockets.ts';
+import { isBlocked, listen, PORT, seenAs } from '../support/lab/sockets.ts';
 import { useLab } from '../support/lab/use-lab.ts';
-import { unpackReleasedBuild } from '../support/releases/build.ts';
 
 const PUBLISHED_PORT = 7000;
 const STEP = { timeout: 400_000 };
@@ -99,38 +96,4 @@ test('they still are after a reboot', STEP, async () => {
 
   await expectWorkingHost();
   expect(await root.shell('nft list tables')).toContain('table ip tsflannel-routing');
-});
-
-test('without the modules, the LANs stay apart through an upgrade and a downgrade', STEP, async () => {
-  await using released = await unpackReleasedBuild('0.10.0');
-  const front = await lab.l2('front');
-  const host = await lab.host('lean', { l2: front, address: '10.98.1.1/24' });
-  const client = await lab.host('front-host', { l2: front, address: '10.98.1.2/24', gateway: '10.98.1.1' });
-  const server = await lab.namespace('back-host');
-  await host.configure([
-    `link add eth1 up type veth peer name eth0 netns ${server.netns}`,
-    'address add 10.98.2.1/24 dev eth1',
-  ]);
-  await server.configure([
-    'link set eth0 up',
-    'address add 10.98.2.2/24 dev eth0',
-    'route add default via 10.98.2.1',
-  ]);
-  const crosses = (): Promise<boolean> =>
-    arrives({ from: client, to: server, destination: '10.98.2.2' }, false);
-
-  const PATH = installTools(join(host.directory, 'tools'), { iptables: WITHOUT_MODULES, lacksLegacy: true });
-  const agent = new Agent(host, released.executable, { PATH });
-  await agent.init(['--ip-masq', '--iface', 'eth0']);
-  const container = await agent.container(lab);
-  await listen(client);
-  expect([await host.sysctl('net.ipv4.ip_forward'), await crosses()]).toEqual(['1', false]);
-
-  for (const build of [executable(), released.executable, executable()]) {
-    agent.executable = build;
-    await agent.restart();
-    expect(await crosses()).toBe(false);
-  }
-  await passes('the container gets replies', () => seenAs(container, client.address));
-  expect(await host.run(['iptables-save'])).not.toContain('TSFLANNEL');
 });

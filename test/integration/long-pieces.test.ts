@@ -79,7 +79,7 @@ test('a file on the command line that needs the guest says how to run it', async
 
 test('--project with the name of a layer includes its files that need a process each', async () => {
   const listed = await listedByVitest({}, '--project=unit', '--project=integration');
-  const names = ['integration/', 'released/log', 'released/surface', 'unit/'];
+  const names = ['integration/', 'released/log', 'released/stored/', 'released/surface', 'unit/'];
   expect(listed).toEqual(regular.filter((file) => names.some((name) => covers(name, file))));
 });
 

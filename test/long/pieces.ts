@@ -282,7 +282,7 @@ export const PIECES: readonly Piece[] = [
   {
     name: 'open-connections',
     description:
-      'permitted connections on 31 paths while conntrack loses them, compared with 0.5.0 and 0.6.0',
+      'permitted connections on 31 paths while conntrack loses them, compared with an earlier release',
     longOnly: { 'docker/open-connections': ['lab/firewall/flush'] },
     needs: ['need_lab', 'need_docker'],
   },
@@ -515,7 +515,6 @@ export const PIECES: readonly Piece[] = [
         'integration/agent/operations/cluster/leases',
       ],
       'lab/scenarios/fast-path-differential': ['lab/scenarios/fast-path'],
-      'lab/scenarios/feature-levels': ['lab/upgrade/upgrade', 'unit/cluster/leader/member-levels'],
       'lab/scenarios/init-host-names': [
         'unit/cli/peer-names',
         'unit/cli/start',
@@ -558,7 +557,7 @@ export const PIECES: readonly Piece[] = [
         regular: 'its recovery from a voter, and lab/scenarios/operations',
       },
       'lab/scenarios/voter-off': {
-        steps: 'restarts, a hanging voter, a learner of 0.4.0, and a promotion',
+        steps: 'restarts, a hanging voter, and a promotion',
         regular: 'its closed port and its tunnel, and sim/catalog',
       },
     },
@@ -566,22 +565,14 @@ export const PIECES: readonly Piece[] = [
   },
   {
     name: 'upgrade',
-    description:
-      'from every release and back, the features of each level in a mixed cluster, and 40 learners',
+    description: 'from every supported release and back',
     files: ['lab/upgrade/'],
-    longOnly: {
-      'lab/upgrade/large-cluster': ['lab/upgrade/upgrade', 'sim/catalog'],
-      'lab/upgrade/level-6': ['lab/upgrade/upgrade'],
-      'lab/upgrade/level-7': ['lab/upgrade/upgrade'],
-      'lab/upgrade/level-8': ['lab/upgrade/upgrade'],
-      'lab/upgrade/level-9': ['lab/upgrade/upgrade'],
-      'lab/upgrade/port-ranges': ['lab/upgrade/upgrade'],
-    },
     needs: ['need_lab'],
   },
   {
     name: 'verdicts',
-    description: 'the verdicts of 0.9.0 and this build on the same packets, under fresh foreign rules',
+    description:
+      'the verdicts of an earlier release and this build on the same packets, under fresh foreign rules',
     longOnly: { 'lab/firewall/verdicts/': ['lab/firewall/docker-matrix', 'lab/firewall/isolation'] },
     needs: ['need_lab'],
   },

@@ -20,16 +20,7 @@ import { decodeState } from '../../src/cluster/state/state.ts';
 import { ClusterStateMachine } from '../../src/cluster/state/state-machine.ts';
 import { toCidr } from '../../src/lib/net/cidr.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
-import {
-  FIRST_RELEASE,
-  LEVEL_6_RELEASE,
-  LEVEL_7_RELEASE,
-  LEVEL_8_RELEASE,
-  LEVEL_9_RELEASE,
-  LEVEL_10_RELEASE,
-  RELEASES,
-  releasePath,
-} from '../support/releases/releases.ts';
+import { ALL_RELEASES, releasePath } from '../support/releases/releases.ts';
 import {
   acquireCommand,
   attributes,
@@ -97,11 +88,11 @@ const FIELDS_UP_TO_LEVEL_10 = [
   ...LEVEL_10_FIELDS,
 ];
 const OLDER_FIELDS: Readonly<Record<string, readonly string[]>> = {
-  [LEVEL_6_RELEASE]: LEVEL_6_FIELDS,
-  [LEVEL_7_RELEASE]: [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS],
-  [LEVEL_8_RELEASE]: [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS, ...LEVEL_8_FIELDS],
-  [LEVEL_9_RELEASE]: [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS, ...LEVEL_8_FIELDS, ...LEVEL_9_FIELDS],
-  [LEVEL_10_RELEASE]: FIELDS_UP_TO_LEVEL_10,
+  '0.1.0-level-6': LEVEL_6_FIELDS,
+  '0.2.0': [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS],
+  '0.3.0': [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS, ...LEVEL_8_FIELDS],
+  '0.4.0': [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS, ...LEVEL_8_FIELDS, ...LEVEL_9_FIELDS],
+  '0.5.0': FIELDS_UP_TO_LEVEL_10,
   '0.6.0': FIELDS_UP_TO_LEVEL_10,
 };
 const ALL_FIELDS = [...FIELDS_UP_TO_LEVEL_10, ...LEVEL_11_FIELDS];
@@ -133,29 +124,26 @@ test('the digest that hosts compare is the same from a log, from a snapshot, and
   );
 });
 
-// No logs were recorded from the first release; test/lab/upgrade runs it against this build.
-describe.each(RELEASES.filter((release) => release !== FIRST_RELEASE))(
-  'Raft logs written by %s',
-  (release) => {
-    const logs: readonly Log[] = JSON.parse(gunzipSync(readFileSync(releasePath(release, FILE))).toString());
+// No logs were recorded from the first release; stored/cluster.test.ts replays the log in its data directories.
+describe.each(ALL_RELEASES.slice(1))('Raft logs written by %s', (release) => {
+  const logs: readonly Log[] = JSON.parse(gunzipSync(readFileSync(releasePath(release, FILE))).toString());
 
-    test('give the same results and the same snapshots, byte for byte', () => {
-      expect(logs.length).toBeGreaterThan(RANDOM_LOGS);
-      for (const log of logs) expect(replay(log.commands)).toEqual(log);
-    });
+  test('give the same results and the same snapshots, byte for byte', () => {
+    expect(logs.length).toBeGreaterThan(RANDOM_LOGS);
+    for (const log of logs) expect(replay(log.commands)).toEqual(log);
+  });
 
-    test('have snapshots that restore without loss, including DNS records, encryption and keys', () => {
-      const snapshots = logs.map(({ snapshot }) => snapshot);
-      for (const field of OLDER_FIELDS[release] ?? ALL_FIELDS)
-        expect(snapshots.join().includes(field), field).toBe(true);
-      for (const snapshot of snapshots) {
-        const machine = new ClusterStateMachine();
-        machine.restore(Buffer.from(snapshot));
-        expect(textOf(bytesOf(machine))).toBe(snapshot);
-      }
-    });
-  },
-);
+  test('have snapshots that restore without loss, including DNS records, encryption and keys', () => {
+    const snapshots = logs.map(({ snapshot }) => snapshot);
+    for (const field of OLDER_FIELDS[release] ?? ALL_FIELDS)
+      expect(snapshots.join().includes(field), field).toBe(true);
+    for (const snapshot of snapshots) {
+      const machine = new ClusterStateMachine();
+      machine.restore(Buffer.from(snapshot));
+      expect(textOf(bytesOf(machine))).toBe(snapshot);
+    }
+  });
+});
 
 function replay(commands: readonly string[]): Log {
   const machine = new ClusterStateMachine();

@@ -1,6 +1,7 @@
 #!/bin/sh
-# `npm run released`: records the checked-out commit as a release, in releases/VERSION: its program, and what the tests
-# of this folder find in it. The tests of test/released and test/lab/upgrade then cover that release too. Needs root.
+# `npm run released`: records the checked-out commit as a release, in releases/VERSION: its program, the files that it
+# stores on hosts, and what the tests of this folder find in it. The tests of test/released and test/lab/upgrade then cover
+# that release too. Needs root.
 set -eu
 cd "$(dirname "$0")/../.."
 if ! git diff --quiet HEAD -- src raft deploy package.json; then
@@ -21,5 +22,6 @@ mkdir -p "$folder"
 tar --create --sort=name --mtime=@0 --owner=0 --group=0 --numeric-owner --mode=go=u-w --transform='s|^|package/|' \
   package.json LICENSE dist/src/main.js dist/src/program.cjs dist/src/program.licences.txt |
   gzip -9n >"$folder/build.tgz"
+node dist/test/released/stored/record-hosts.js "$release" "$PWD"
 TSFLANNEL_RECORD_RELEASE=$release node_modules/.bin/vitest run test/released
 node_modules/.bin/biome check --write "$folder"

@@ -1,7 +1,5 @@
 /** Installs this build or a release on a host with systemd, as npm and the command that follows it do. */
-import { writeFileSync } from 'node:fs';
 import { type DebianRoot, PROGRAM } from '../../support/docker/debian-root.ts';
-import { FORMER_DEVICES_TEXT } from '../../support/docker/network-manager.ts';
 
 const RELEASED_PROGRAM = '/usr/local/lib/node_modules/released';
 
@@ -10,7 +8,7 @@ export async function installThisBuild(root: DebianRoot): Promise<string> {
   return await install(root, PROGRAM);
 }
 
-/** A baseline has only the program, so it gets today's other files, and NetworkManager's of its own time. */
+/** A baseline has only the program, so it gets today's other files. */
 export async function installRelease(root: DebianRoot, release: string): Promise<void> {
   await root.shell(`
     mkdir ${RELEASED_PROGRAM}
@@ -18,9 +16,6 @@ export async function installRelease(root: DebianRoot, release: string): Promise
     tar --extract --gzip --strip-components=1 --file ${PROGRAM}/test/released/releases/${release}/build.tgz
     ln -s ${PROGRAM}/node_modules
     cp -r ${PROGRAM}/deploy .`);
-  const devicesFile = `${RELEASED_PROGRAM}/deploy/host/usr/lib/NetworkManager/conf.d/tsflannel.conf`;
-  writeFileSync(root.pathOf(devicesFile), FORMER_DEVICES_TEXT);
-
   await install(root, RELEASED_PROGRAM);
 }
 

@@ -10,7 +10,7 @@ import type { Host } from '../../support/lab/lab.ts';
 import { useLab } from '../../support/lab/use-lab.ts';
 import { codeBlock } from '../../support/manual/manual.ts';
 import { expectSample } from '../../support/manual/sample.ts';
-import { FIRST_RELEASE } from '../../support/releases/releases.ts';
+import { OLDEST_SUPPORTED } from '../../support/releases/releases.ts';
 
 const { directory, command, options, nextRelease, startServer } = useSshRelease(`
   Host host-a
@@ -241,13 +241,14 @@ describe('install-over-ssh.sh --init and --join', () => {
     expect(await tokens(a)).toEqual([ownToken]);
   });
 
-  /** Makes host-d the only member of a cluster of that release, whose program no installer has put there. */
-  async function foundOnD(release: string): Promise<void> {
+  /** Makes host-d the only member of a cluster of a release, whose program no installer has put there. */
+  async function foundOnD(): Promise<void> {
     await d.shell(`
       ! command -v tsflannel || tsflannel down --purge --yes
-      mkdir /opt/${release}
-      cd /opt/${release}
-      tar --extract --gzip --strip-components=1 --file ${PROGRAM}/test/released/releases/${release}/build.tgz
+      rm -rf /opt/released
+      mkdir /opt/released
+      cd /opt/released
+      tar --extract --gzip --strip-components=1 --file ${PROGRAM}/test/released/releases/${OLDEST_SUPPORTED}/build.tgz
       ln -s ${PROGRAM}/node_modules
       ln -sf $PWD/$(node -p "require('./package.json').bin.tsflannel") /usr/local/bin/tsflannel
       tsflannel init --port 7000 --detach
@@ -255,7 +256,7 @@ describe('install-over-ssh.sh --init and --join', () => {
   }
 
   test('stops at a host of another cluster, also one whose agent is stopped, before it changes any host', async () => {
-    await foundOnD('1.0.0');
+    await foundOnD();
     await c.shell('tsflannel leave');
     await d.shell('tsflannel down');
     for (const words of [
@@ -269,20 +270,17 @@ describe('install-over-ssh.sh --init and --join', () => {
     await c.shell('test ! -e /var/lib/tsflannel/cluster.json');
   });
 
-  test.each([FIRST_RELEASE, '0.4.0', '1.1.0'])(
-    'joins a voter of release %s by both of its addresses, and installs nothing there',
-    async (release) => {
-      await foundOnD(release);
-      const agent = await d.shell('cat /run/tsflannel/agent.pid');
-      expect(await script('--join', 'host-d', 'host-c')).toMatchObject(
-        success(/join TOKEN 10\.0\.0\.14:7000 10\.0\.0\.24:7000 .*healthy/s),
-      );
-      expect(await clusterOf(c)).toBe(await clusterOf(d));
-      expect(await tokens(d)).toEqual([]);
-      expect(await d.shell('test ! -e /usr/local/lib/tsflannel; cat /run/tsflannel/agent.pid')).toBe(agent);
-      await c.shell('tsflannel leave');
-    },
-  );
+  test('joins a voter of an earlier release by both of its addresses, and installs nothing there', async () => {
+    await foundOnD();
+    const agent = await d.shell('cat /run/tsflannel/agent.pid');
+    expect(await script('--join', 'host-d', 'host-c')).toMatchObject(
+      success(/join TOKEN 10\.0\.0\.14:7000 10\.0\.0\.24:7000 .*healthy/s),
+    );
+    expect(await clusterOf(c)).toBe(await clusterOf(d));
+    expect(await tokens(d)).toEqual([]);
+    expect(await d.shell('test ! -e /usr/local/lib/tsflannel; cat /run/tsflannel/agent.pid')).toBe(agent);
+    await c.shell('tsflannel leave');
+  });
 
   test('leaves the agent of a listed member without the service running', async () => {
     const agent = await d.shell('cat /run/tsflannel/agent.pid');

@@ -3,14 +3,11 @@
  * through a lost leader and new voters. Host e is behind NAT too, but its port is forwarded, as in a cloud.
  */
 import { describe, expect, test } from 'vitest';
-import { becomes, passes, readOnce, until } from '../../support/eventually.ts';
+import { becomes, readOnce, until } from '../../support/eventually.ts';
 import { Agent } from '../../support/lab/agent.ts';
-import { voters } from '../../support/lab/cluster.ts';
 import { Home } from '../../support/lab/home.ts';
 import type { Lab } from '../../support/lab/lab.ts';
 import { useLab } from '../../support/lab/use-lab.ts';
-import { unpackReleasedBuild } from '../../support/releases/build.ts';
-import { LEVEL_6_RELEASE } from '../../support/releases/releases.ts';
 
 /** Creates the internet, and returns functions that add a host with the public address 10.99.0.`number`. */
 async function internet(lab: Lab) {
@@ -98,43 +95,3 @@ describe('a cluster with hosts behind two routers', () => {
     await until('c has the change', async () => !(await c.memberNames()).includes('d'));
   });
 });
-
-if (process.env['TSFLANNEL_TEST_LONG'] === '1')
-  describe('a cluster in which an earlier version has promoted hosts behind two routers', () => {
-    let [a, b, c, d] = [] as unknown as readonly [Agent, Agent, Agent, Agent];
-    let token: string;
-
-    useLab(async (lab) => {
-      const { server, behindNat } = await internet(lab);
-      [a, b, [c], [d]] = await Promise.all([
-        server('a', 11),
-        server('b', 12),
-        behindNat('c', 13),
-        behindNat('d', 14),
-      ]);
-      await using released = await unpackReleasedBuild(LEVEL_6_RELEASE);
-      for (const agent of [a, c, d]) agent.executable = released.executable;
-      ({ token } = await a.init(['--peers', '10.99.0.11,10.99.0.13,10.99.0.14']));
-      await Promise.all([c, d].map((agent) => agent.join(token, [a.host.address])));
-      await voters([a, c, d], 3);
-      for (const agent of [c, d, a]) {
-        agent.executable = b.executable;
-        await agent.restart();
-      }
-    });
-
-    test('leadership returns to the voter that accepts connections, and status reports the others', async () => {
-      await passes('c leads', () => a.ask('transferLeader', { node: 'c' }));
-      await until('a leads', async () =>
-        (await a.members()).some(({ name, leader }) => leader && name === 'a'),
-      );
-      await d.reports('voter-accepts-nobody');
-      await a.shows({ raft: { voters: 3, failureTolerance: 0 } });
-    });
-
-    test('a host that accepts connections replaces one of them', async () => {
-      await b.join(token, [a.host.address]);
-      await until('b votes', async () => (await voterNames(a)).includes('b'), 120_000);
-      await until('one voter may fail', async () => (await b.status()).raft.failureTolerance === 1);
-    });
-  });

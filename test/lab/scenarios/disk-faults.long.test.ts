@@ -9,8 +9,6 @@ import type { Agent } from '../../support/lab/agent.ts';
 import { type Cluster, fourHosts, healthy, routed, startVoters } from '../../support/lab/cluster.ts';
 import { Disk } from '../../support/lab/disk.ts';
 import { useLab } from '../../support/lab/use-lab.ts';
-import { unpackReleasedBuild } from '../../support/releases/build.ts';
-import { LEVEL_8_RELEASE } from '../../support/releases/releases.ts';
 
 describe('three voters, of which b has a faulty disk', () => {
   let cluster: Cluster;
@@ -99,22 +97,5 @@ describe('three voters, of which b has a faulty disk', () => {
     await disk.fill();
     await b.agent();
     await isInTouchButCannotVote('the disk is full', 'disk-unwritable');
-  });
-
-  test('to a host with 0.3.0, the voter is missing until its disk has room', async () => {
-    await using old = await unpackReleasedBuild(LEVEL_8_RELEASE);
-    c.executable = old.executable;
-    await c.restart();
-    await c.createToken();
-    await c.shows({ raft: { failureTolerance: 0 }, problems: [{ code: 'voter-missing' }] });
-    expect((await c.refused(['leave', '--yes'])).code).toBe('costs-the-quorum');
-    disk.free();
-    await healthy(cluster.agents);
-
-    await disk.stall();
-    await a.createToken();
-    await c.reports('voter-missing');
-    await disk.resume();
-    await healthy(cluster.agents);
   });
 });

@@ -8,8 +8,6 @@ import { fourHosts, voters } from '../../support/lab/cluster.ts';
 import { open } from '../../support/lab/sockets.ts';
 import { PROJECTS, SwappingProjects } from '../../support/lab/swapping-projects.ts';
 import { useLab } from '../../support/lab/use-lab.ts';
-import { unpackReleasedBuild } from '../../support/releases/build.ts';
-import { LEVEL_9_RELEASE } from '../../support/releases/releases.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 
@@ -137,25 +135,6 @@ if (LONG) {
     await becomes('why', why, /^unknown: .*gets no updates about the containers on d/);
     await filterInput('');
     await site.connects(PROJECTS);
-    await restartVoter();
-  });
-
-  test('a learner of version 0.4.0 serves its list, and gets no packets from addresses that it mistakes', async () => {
-    const release = await unpackReleasedBuild(LEVEL_9_RELEASE);
-    onTestFinished(() => release[Symbol.asyncDispose]());
-    const current = d.executable;
-    d.executable = release.executable;
-    await d.restart();
-    await site.swap();
-    await site.connects(PROJECTS);
-    await a.kill();
-    await site.swap([site.learners[1]]);
-    await site.connects(PROJECTS);
-    await site.swap();
-    await b.reports('containers-unconfirmed');
-    await site.connects(['steady']);
-    d.executable = current;
-    await d.restart();
     await restartVoter();
   });
 

@@ -10,7 +10,6 @@ import { type L2, Lab } from '../../support/lab/lab.ts';
 import { type LightContainer, LightHost } from '../../support/lab/light-containers.ts';
 import { Machine } from '../../support/lab/machine.ts';
 import { listen, seenAs } from '../../support/lab/sockets.ts';
-import { RELEASES } from '../../support/releases/releases.ts';
 import { repository } from '../../support/repository.ts';
 import {
   ADDRESSES,
@@ -20,12 +19,13 @@ import {
   type HostName,
   PACKAGE,
   PORT,
-  packArchive,
   PROJECT_DIRECTORY,
+  packArchive,
   REPORTS_FILE,
   type Reports,
   ROUTER,
   SNAPSHOT_FILE,
+  type SpreadReport,
 } from './recording.ts';
 
 /** Enough changes for Raft to replace the start of its log by a snapshot. */
@@ -46,7 +46,6 @@ interface RecordedHost {
 }
 
 const [release = '', packageDirectory = ''] = process.argv.slice(2);
-const since = (first: string): boolean => RELEASES.indexOf(release) >= RELEASES.indexOf(first);
 
 /** Creates a host with the program installed. Its changes to /etc and /usr collect in the folder `upper`. */
 async function createHost(lab: Lab, l2: L2, name: HostName): Promise<RecordedHost> {
@@ -113,28 +112,20 @@ async function runContainer(
 
 /** Host a votes and has a container on docker0, b runs pods, and c is ephemeral. Resolves with a join token. */
 async function formCluster(): Promise<string> {
-  for (const { machine } of hosts)
-    await machine.sh(
-      since('0.2.0')
-        ? 'tsflannel service install'
-        : `cp -r ${PACKAGE}/deploy/host/{etc,usr} / && cp ${PACKAGE}/deploy/tsflannel.service /etc/systemd/system`,
-    );
   // An agent writes the boot filters only where systemd runs.
-  for (const { machine } of hosts) await machine.sh('mkdir -p /run/systemd/system');
+  for (const { machine } of hosts)
+    await machine.sh('tsflannel service install && mkdir -p /run/systemd/system');
   const options = `--detach --port ${PORT}`;
-  await tsflannel(a, `init ${options} --ip-masq${since('0.3.0') ? ` --dns-name ${DNS_NAME}` : ''}`);
+  await tsflannel(a, `init ${options} --ip-masq --dns-name ${DNS_NAME}`);
   const { token } = await tsflannel<{ token: string }>(a, 'token create --role learner --ttl 48h --uses 5');
-  const ephemeral = since('0.7.0')
-    ? (await tsflannel<{ token: string }>(a, 'token create --ephemeral')).token
-    : token;
-  const fastPath = since('0.1.0-level-6') ? '--fast-path' : '';
-  await tsflannel(b, `join ${token} ${ADDRESSES.a}:${PORT} ${options} --learner ${fastPath}`);
-  await tsflannel(c, `join ${ephemeral} ${ADDRESSES.a}:${PORT} ${options} --learner`);
+  const ephemeral = await tsflannel<{ token: string }>(a, 'token create --ephemeral');
+  await tsflannel(b, `join ${token} ${ADDRESSES.a}:${PORT} ${options} --learner --fast-path`);
+  await tsflannel(c, `join ${ephemeral.token} ${ADDRESSES.a}:${PORT} ${options} --learner`);
 
   const config = {
     Network: '10.5.0.0/16',
     Backend: { Type: 'host-gw', MTU: 1_400 },
-    ...(since('0.2.0') && { AllowedSources: ['192.168.1.0/24'] }),
+    AllowedSources: ['192.168.1.0/24'],
   };
   await a.machine.sh(`echo '${JSON.stringify(config)}' >/root/network.json`);
   await tsflannel(a, 'config set network.json');
@@ -145,7 +136,7 @@ async function formCluster(): Promise<string> {
 
   await tsflannel(a, 'docker-opts --format dropin --apply');
   await tsflannel(c, 'docker-opts --apply');
-  if (since('0.7.0')) await tsflannel(b, 'docker-opts --format cni --apply --cni-dir /etc/cni/net.d');
+  await tsflannel(b, 'docker-opts --format cni --apply --cni-dir /etc/cni/net.d');
   const { address } = await a.machine.container(lab);
   a.docker.engine.networks.push({
     Id: 'bridge',
@@ -159,41 +150,37 @@ async function formCluster(): Promise<string> {
   });
   a.docker.engine.emit({ Type: 'network', Action: 'create', Actor: { ID: 'bridge' } });
   a.docker.start({ Id: 'c'.repeat(64), Names: ['/cache'], networks: ['bridge'], address });
-  if (since('0.1.0-level-6')) await awaitOutput(b, 'names', 'cache');
+  await awaitOutput(b, 'names', 'cache');
   return token;
 }
 
 /** Creates networks, containers and a service, and has some of their connections denied. */
 async function runApplications(): Promise<void> {
   await tsflannel(a, 'network create vault --internal');
-  await tsflannel(a, `network create web${since('0.3.0') ? ' --share-labels traefik --host-access=a' : ''}`);
-  if (since('0.4.0')) await tsflannel(a, 'network update web --policy audit --allow-from edge/traefik');
-  if (since('0.4.0')) await tsflannel(a, 'network update vault --policy enforce');
-  if (since('0.5.0'))
-    await tsflannel(a, 'network update web --egress audit --egress-projects blog --allow-to 192.168.1.5:25');
-  else if (since('0.4.0'))
-    await tsflannel(a, 'network update web --egress internet --allow-to 192.168.1.5:25');
+  await tsflannel(a, 'network create web --share-labels traefik --host-access=a');
+  await tsflannel(a, 'network update web --policy audit --allow-from edge/traefik');
+  await tsflannel(a, 'network update vault --policy enforce');
+  await tsflannel(a, 'network update web --egress audit --egress-projects blog --allow-to 192.168.1.5:25');
   const labels = { 'io.tsflannel.service': 'backend', 'traefik.enable': 'true' };
   await runContainer(a, 'shop/api', labels);
   const remote = await runContainer(b, 'shop/api', labels);
   await runContainer(c, 'blog/worker');
   const client = await runContainer(a, 'blog/app');
   for (const name of ['shop-api-b', 'blog-worker-c', client.name]) await awaitOutput(a, 'names', name);
-  if (!since('0.4.0')) return;
 
   const { host } = a.machine;
   await listen(host, [25]);
   await host.ip('address add 192.168.9.1/32 dev lo');
   await until('denied connections', async () => {
-    if (since('0.5.0')) await seenAs(client.namespace, '192.168.9.1', 25);
+    await seenAs(client.namespace, '192.168.9.1', 25);
     await seenAs(client.namespace, remote.address, 8000);
     const { denials, egressDenials } = await a.machine.ask('applications', { withConnections: true });
-    return denials?.length === 1 && (!since('0.5.0') || egressDenials?.length === 1);
+    return denials?.length === 1 && egressDenials?.length === 1;
   });
 }
 
 /** Spreads a project whose database has left its data on host a. */
-async function spreadProject(): Promise<Reports['spread']> {
+async function spreadProject(): Promise<SpreadReport> {
   writeFileSync(join(a.machine.host.directory, 'bin/docker'), DOCKER_CLIENT, { mode: 0o755 });
   const services = {
     web: { image: 'web', ports: ['80:80'] },
@@ -215,18 +202,18 @@ async function fillLog(): Promise<void> {
 
 async function readDocuments(): Promise<Reports['documents']> {
   const commands = [
-    ...[
-      'members',
-      'leases',
-      `leases --history ${b.machine.subnet}`,
-      'config get',
-      'config history',
-      'token list',
-    ],
-    ...(since('0.1.0-level-6') ? ['names'] : []),
-    ...(since('0.2.0') ? ['network ls', 'network inspect web'] : []),
-    ...(since('0.4.0') ? ['service ls', 'connections'] : []),
-    ...(since('0.5.0') ? ['port ls'] : []),
+    'members',
+    'leases',
+    `leases --history ${b.machine.subnet}`,
+    'config get',
+    'config history',
+    'token list',
+    'names',
+    'network ls',
+    'network inspect web',
+    'service ls',
+    'connections',
+    'port ls',
   ];
   const documents: Record<string, unknown> = {};
   for (const command of commands) documents[command] = await tsflannel(a, command);
@@ -250,7 +237,7 @@ async function pack(reports: Reports): Promise<void> {
     cd ${staged}
     cp /root/${SNAPSHOT_FILE} .
     install -D -m 644 ${PACKAGE}/deploy/tsflannel.service a${PACKAGE}/deploy/tsflannel.service
-    if [ -e ${PROJECT_DIRECTORY} ]; then tar -cC / .${PROJECT_DIRECTORY} | tar -xC a; fi
+    tar -cC / .${PROJECT_DIRECTORY} | tar -xC a
     ! grep -rlF ${ownPaths} .`);
   packArchive(staged, release);
 }
@@ -266,16 +253,16 @@ await using _b = b.docker.engine;
 await using _c = c.docker.engine;
 
 const token = await formCluster();
-if (since('0.2.0')) await runApplications();
-const spread = since('0.7.0') ? await spreadProject() : undefined;
+await runApplications();
+const spread = await spreadProject();
 await fillLog();
 // These changes are only in the log, after Raft's snapshot.
 await tsflannel(a, 'token create --role learner --uses 1');
-if (since('0.5.0')) await tsflannel(a, 'port add 2222:8000 --on a --to b');
-if (since('0.4.0')) await tsflannel(a, 'member drain c');
+await tsflannel(a, 'port add 2222:8000 --on a --to b');
+await tsflannel(a, 'member drain c');
 
 const documents = await readDocuments();
 await tsflannel(a, `snapshot save ${SNAPSHOT_FILE}`);
 const snapshot = await tsflannel(a, `snapshot inspect ${SNAPSHOT_FILE}`);
 for (const { machine } of hosts) await machine.sh('systemctl stop tsflannel');
-await pack({ stoppedAt: new Date().toISOString(), token, documents, snapshot, ...(spread && { spread }) });
+await pack({ stoppedAt: new Date().toISOString(), token, documents, snapshot, spread });

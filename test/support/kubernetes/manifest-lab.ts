@@ -17,15 +17,15 @@ import { becomes } from '../eventually.ts';
 import type { Expected } from '../expected.ts';
 import type { Host, L2, Lab } from '../lab/lab.ts';
 import { codeBlock } from '../manual/manual.ts';
-import { releasePath } from '../releases/releases.ts';
+import { OLDEST_SUPPORTED, releasePath } from '../releases/releases.ts';
 import { repository } from '../repository.ts';
 import { ControlPlane, START_MS } from './control-plane.ts';
 import { bootNode, startKubelet, startProxy } from './node.ts';
 import { Workload } from './workload.ts';
 
 export const AGENT_IMAGE = 'localhost/tsflannel:1';
-/** The same image with the program of 0.7.0, the only release whose CNI configuration was a link. */
-export const FORMER_IMAGE = 'localhost/tsflannel:0.7.0';
+/** The same image with the program of the oldest supported release. */
+export const FORMER_IMAGE = 'localhost/tsflannel:former';
 export const DAEMON_SET = '--namespace=kube-flannel daemonset/kube-flannel-ds';
 export const NODE_NAMES = ['node-a', 'node-b', 'node-c'] as const;
 export type NodeName = (typeof NODE_NAMES)[number];
@@ -196,7 +196,7 @@ async function buildImage({ netns, directory }: Host): Promise<string> {
 
 function formerImageContext(directory: string): string {
   const context = join(directory, 'former');
-  cpSync(releasePath('0.7.0', 'build.tgz'), join(context, 'build.tgz'));
+  cpSync(releasePath(OLDEST_SUPPORTED, 'build.tgz'), join(context, 'build.tgz'));
   const steps = [
     `FROM ${AGENT_IMAGE}`,
     'ADD build.tgz /tmp',

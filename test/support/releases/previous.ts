@@ -1,6 +1,6 @@
 /** Chooses the release from which the regular suite upgrades. */
 import { execFileSync } from 'node:child_process';
-import { RELEASES, releasePath } from './releases.ts';
+import { OLDEST_SUPPORTED, RELEASES, releasePath } from './releases.ts';
 
 export const PROGRAM = 'dist/src/program.cjs';
 const FILE_BYTES_MAX = 64 << 20;
@@ -11,9 +11,7 @@ export function releasedFile(release: string, path: string): string {
   return execFileSync('tar', words, { encoding: 'utf8', maxBuffer: FILE_BYTES_MAX });
 }
 
-/** The newest release whose program is not this one. Right after a release, an upgrade from it would prove nothing. */
+/** The newest release whose program is not this one, if any. Right after a release, an upgrade from it would prove nothing. */
 export function previousRelease(program: string): string {
-  const release = RELEASES.findLast((each) => releasedFile(each, PROGRAM) !== program);
-  if (release === undefined) throw new Error('No recorded release differs from this build');
-  return release;
+  return RELEASES.findLast((each) => releasedFile(each, PROGRAM) !== program) ?? OLDEST_SUPPORTED;
 }

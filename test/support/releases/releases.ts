@@ -1,4 +1,4 @@
-/** The releases that this build must stay compatible with. Each has a folder in `releases/`, named after its version. */
+/** The recorded releases. Each has a folder in `releases/`, named after its version. */
 import { join } from 'node:path';
 import { repository } from '../repository.ts';
 
@@ -25,23 +25,14 @@ const RECORDED_COMMITS = {
 
 type Release = keyof typeof RECORDED_COMMITS;
 
-/** Oldest first. */
-export const RELEASES: readonly string[] = Object.keys(RECORDED_COMMITS);
+/** The oldest release whose program may run beside this build. */
+export const OLDEST_SUPPORTED: Release = '1.3.0';
 
-/** The only release of feature level 5: it has neither container names nor encryption. */
-export const FIRST_RELEASE: Release = '0.1.0-level-5';
-/** The only release of feature level 6. */
-export const LEVEL_6_RELEASE: Release = '0.1.0-level-6';
-/** The first release of feature level 7: it has named networks. */
-export const LEVEL_7_RELEASE: Release = '0.2.0';
-/** The only release of feature level 8: it has services. */
-export const LEVEL_8_RELEASE: Release = '0.3.0';
-/** The only release of feature level 9: it has restricted networks and drains. */
-export const LEVEL_9_RELEASE: Release = '0.4.0';
-/** The first release of feature level 10: it has forwarded ports and confined projects. */
-export const LEVEL_10_RELEASE: Release = '0.5.0';
-/** The last release whose learners get no references to lists of containers. */
-export const FULL_LISTS_RELEASE: Release = '0.8.0';
+/** All releases, oldest first. Their stored data must open. */
+export const ALL_RELEASES: readonly string[] = Object.keys(RECORDED_COMMITS);
+
+/** The supported releases, oldest first. Only their folders have a program, and a record of its interfaces. */
+export const RELEASES: readonly string[] = ALL_RELEASES.slice(ALL_RELEASES.indexOf(OLDEST_SUPPORTED));
 
 export function releasePath(release: string, file: string): string {
   return join(DIRECTORY, release, file);

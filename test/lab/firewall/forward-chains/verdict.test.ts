@@ -19,6 +19,7 @@ import {
 import type { Container } from '../../../support/lab/lab.ts';
 import { useLab } from '../../../support/lab/use-lab.ts';
 import { type ReleasedBuild, unpackReleasedBuild } from '../../../support/releases/build.ts';
+import { OLDEST_SUPPORTED } from '../../../support/releases/releases.ts';
 import { SEED } from '../../../support/seed.ts';
 import { flushConntrack } from '../verdicts/conntrack.ts';
 import {
@@ -37,7 +38,7 @@ const CHAINS: Readonly<Record<Family, number>> = IS_LONG ? { 4: 300, 6: 100 } : 
 const TIMEOUT_MS = 120_000 + CHAINS[4] * 5_000;
 const RELEASE = process.env['TSFLANNEL_TEST_RELEASE'];
 /** Where some traffic passes, a host that this release calls healthy must stay so. */
-const REFERENCE = '1.2.0';
+const REFERENCE = OLDEST_SUPPORTED;
 
 /** The chains on which a release was wrong. */
 const KNOWN: readonly Chain[] = [

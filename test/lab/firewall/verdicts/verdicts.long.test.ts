@@ -1,5 +1,5 @@
 /**
- * Every packet keeps the verdict that release 0.9.0 gave it, unless the gateway filter applies. Two equal hosts, one with that
+ * Every packet keeps the verdict that the oldest supported release gave it. Two equal hosts, one with that
  * release and one with this build, get the same containers, foreign rules and packets on a real kernel.
  * TSFLANNEL_TEST_SEED repeats a run's foreign rules.
  */
@@ -12,19 +12,9 @@ import { readOnce, until } from '../../../support/eventually.ts';
 import { executable } from '../../../support/lab/agent.ts';
 import { useLab } from '../../../support/lab/use-lab.ts';
 import { unpackReleasedBuild } from '../../../support/releases/build.ts';
+import { OLDEST_SUPPORTED } from '../../../support/releases/releases.ts';
 import { DROP_BY_POLICY, describeStep, generateSteps, rawRule, type Step } from './foreign-rules.ts';
-import {
-  addressIn,
-  HOST,
-  JOBS,
-  LATE,
-  type Layout,
-  MEMBER,
-  NETWORKS,
-  REMOTE,
-  SUBNETS,
-  WEB,
-} from './layout.ts';
+import { addressIn, HOST, JOBS, LATE, type Layout, NETWORKS, REMOTE, SUBNETS, WEB } from './layout.ts';
 import { DROPPED, type Verdicts } from './prober.ts';
 import { type Probe, probesOf } from './probes.ts';
 import { Side } from './side.ts';
@@ -177,7 +167,7 @@ const NAMED_LANDMARKS: Readonly<Record<string, RegExp>> = {
   'cluster query from front to external': /^dropped/,
 };
 
-const release = await unpackReleasedBuild('0.9.0');
+const release = await unpackReleasedBuild(OLDEST_SUPPORTED);
 afterAll(() => release[Symbol.asyncDispose]());
 
 describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_MS }, (layout) => {
@@ -218,17 +208,6 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
     await onBoth((side) => side.resync());
   }
 
-  /** A gateway drops a client's packet. Any other host only withholds its address, as from a forged source that Docker masquerades. */
-  function isFiltered(probe: Probe, before = '', now = ''): boolean {
-    if (!isFromGatewayClient(probe)) return false;
-    if (history.includes(MASQUERADE_VPN)) return now === DROPPED;
-
-    const untranslated = `at peer as ${probe.from} `;
-    return (
-      before.startsWith('at peer as ') && !before.startsWith(untranslated) && now.startsWith(untranslated)
-    );
-  }
-
   /** Expects equal verdicts for all probes that are not exempt, and resolves with those of the release. */
   async function compare(
     phase: string,
@@ -238,7 +217,6 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
     const now = await built.verdicts(probes);
     const differences = probes
       .filter((probe) => before.get(probe.name) !== now.get(probe.name) && !isExempt(probe))
-      .filter((probe) => !isFiltered(probe, before.get(probe.name), now.get(probe.name)))
       .map(({ name }) => `${name}: was ${before.get(name)}; is ${now.get(name)}`);
     if (differences.length === 0) return before;
     const report = [
@@ -370,13 +348,8 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
   ])("with %s, packets between hosts skip Docker's drops unless a network overlaps", async (_, steps) => {
     await replaceRules([...steps, ...RESTART_JOBS]);
     await onBoth(({ agent }) => agent.stop());
-    // The release spares the reply, but not the request.
-    expect(await packetsAtDrops(released)).toEqual([1, 1]);
     expect(await packetsAtDrops(built)).toEqual(layout.hasOverlap ? [1, 1] : [0, 0]);
-    if (layout.path === 'vxlan') {
-      expect(await packetsAtDrops(released, OUTER_PROBES)).toEqual([1, 1]);
-      expect(await packetsAtDrops(built, OUTER_PROBES)).toEqual([0, 0]);
-    }
+    if (layout.path === 'vxlan') expect(await packetsAtDrops(built, OUTER_PROBES)).toEqual([0, 0]);
     await onBoth((side) => side.startAgent());
   });
 
@@ -386,15 +359,17 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
   });
 
   if (layout.turnsForwardingOn === 'docker')
-    test('only a host with source NAT drops clients that the release forwarded to other hosts', async () => {
+    test('only a host with source NAT drops the clients that it would forward to other hosts', async () => {
       await replaceRules([FORWARD_TO_REMOTE]);
-      await compare('as a router');
+      const asRouter = await compare('as a router');
 
       await replaceRules([FORWARD_TO_REMOTE, MASQUERADE_VPN]);
-      const before = await compare('as a gateway');
-      const now = await built.verdicts(probes);
+      const asGateway = await compare('as a gateway');
       for (const name of FAMILIES.map((family) => `IPv${family} datagram from external to remote`))
-        expect([before.get(name), now.get(name)]).toEqual([expect.stringMatching(/^at peer/), DROPPED]);
+        expect([asRouter.get(name), asGateway.get(name)]).toEqual([
+          expect.stringMatching(/^at peer/),
+          DROPPED,
+        ]);
     });
 
   if (layout.path === 'vxlan') {
@@ -454,7 +429,7 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
       await onBoth((side) => side.startAgent());
     });
 
-    test('a downgrade leaves no shortcut', async () => {
+    test('a downgrade and an upgrade keep the verdicts', async () => {
       await replaceRules(stepsOf());
       await restartWith(release.executable);
       await compareAllClasses('after the downgrade');
@@ -478,13 +453,6 @@ function datagramToRemote(family: Family): string {
 /** The verdicts of the datagrams from `remote` to `web`, in both families. */
 function fromRemote(verdicts: Verdicts): readonly (string | undefined)[] {
   return FAMILIES.map((family) => verdicts.get(`IPv${family} datagram from remote to web`));
-}
-
-/** Whether a packet from another machine has a non-member's source, and is for a container of another host. */
-function isFromGatewayClient({ link, from, to }: Probe): boolean {
-  const isInbound = link === 'external' || link === 'peer';
-  const isFromCluster = MEMBER.addresses.includes(from) || isOwn(from) || isOnOtherHost(from);
-  return isInbound && !isFromCluster && isOnOtherHost(to);
 }
 
 function isOwn(address: Ip): boolean {
