@@ -74,7 +74,7 @@ spec:
             capabilities:
               # The default capabilities stay, because some installers give /etc/cni/net.d to a user other than root.
               add: [NET_ADMIN, NET_RAW]
-          # Stops a rollout at a node that reaches no other node. Images before 1.2.0 ignore the parameter.
+          # Stops a rollout at a node that reaches no other node.
           readinessProbe:
             httpGet: { host: 127.0.0.1, port: 6474, path: "/readyz?peer" }
             periodSeconds: 5

@@ -205,10 +205,9 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} was not renewed."
           description: "Connections keep working. Check that the clock of that host is right, and that its agent reaches the leader."
-      # Agents before 1.1.0 lack the first metric.
       - alert: TsflannelDockerWithoutSubnet
         expr: |
-          (tsflannel:docker_has_subnet:held == 0 or (tsflannel:problems:held{code="docker0-outside-lease"} unless on (job, instance) tsflannel:docker_has_subnet:held))
+          tsflannel:docker_has_subnet:held == 0
           unless on (job, instance) tsflannel:problems:held{code=~"bridge-on-foreign-subnet|docker-rootless|docker-bridges-missing"}
         for: 10m
         labels:

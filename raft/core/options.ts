@@ -59,8 +59,7 @@ export interface RaftOptions {
   readonly snapshotChunkBytes: number;
   readonly maxSnapshotInflightBytes: number;
   /**
-   * The size of the state machine's state at which a leader refuses commands. May be raised up to 4 GiB - 1,
-   * but only after all replicas were upgraded from version 0.1.0, which accepts snapshots of at most 256 MiB.
+   * The size of the state machine's state at which a leader refuses commands. May be raised up to 4 GiB - 1.
    */
   readonly maxSnapshotBytes: number;
   /** Most bytes of entries in an append request to a peer whose log position is not known yet. */

@@ -95,7 +95,7 @@ export interface Hello {
   readonly contextHash: Uint8Array;
   /** The position of the disk of `replica`. */
   readonly position: DiskPosition;
-  /** Why the replica is halted (takes no part in Raft), if it is. Older versions reject a hello with this field. */
+  /** Why the replica is halted (takes no part in Raft), if it is. */
   readonly halted?: string;
 }
 

@@ -153,7 +153,6 @@ export class PeerTransport implements Transport {
   /**
    * Halts this replica, as when its disk takes no writes, or resumes it with `undefined`. While it is halted, no Raft
    * message is sent or delivered, but requests still work, and peers see the reason (up to 64 ASCII characters).
-   * Peers of version 0.3.0 or older get no session, because they would mistake the replica for a working one.
    */
   setHalted(reason: string | undefined): void {
     if (reason === this.#halted) return;

@@ -285,7 +285,7 @@ export class Session {
     return to.finish();
   }
 
-  /** Reports the write sequence in a ping or pong, if it has one. Version 0.8.0 and older send them empty. */
+  /** Reports the write sequence in a ping or pong, if it has one. */
   #observeKeepalive(body: Buffer): void {
     if (body.length >= WRITE_SEQUENCE_BYTES) this.#options.onSeen(new ByteReader(body).u64());
   }

@@ -247,6 +247,7 @@ function pendingPromotion(cluster: ClusterMember): PendingPromotion | null {
     wantsVoter: true,
     blocked: new Map(),
     diverged: [],
+    tooOld: [],
   });
   return { prospect: kind, awaited: awaitedPeers(cluster) };
 }

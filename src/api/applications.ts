@@ -291,7 +291,7 @@ export const applications = looseObject({
   hosts: array(applicationHost),
   /** Ordered by project, name and host. */
   containers: array(container),
-  /** The containers that were removed recently. Older agents leave out this list and the next. */
+  /** The containers that were removed recently. */
   removed: optional(array(container)),
   services: optional(array(serviceEntry)),
   /** The connections, failures first. Empty unless they were requested. */

@@ -1,10 +1,10 @@
 /** The `changed` field in the result of a command, which tells scripts whether the command changed anything. */
 import { boolean, looseObject, optional, type Parsed, type Parser } from '../lib/text/strict-json.ts';
 
-/** Whether the command has changed anything. Agents up to 0.4.0 leave the field out. */
+/** Whether the command has changed anything. A request that only reads, as `log-level` may, leaves the field out. */
 const changeReport = looseObject({ changed: optional(boolean) });
 
-/** A result as this version's agent reports it. */
+/** The result of a change. */
 export type Changed<T> = T & { readonly changed: boolean };
 
 export function withChanged<T extends object>(parse: Parser<T>): Parser<T & Parsed<typeof changeReport>> {

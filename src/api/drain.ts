@@ -1,4 +1,4 @@
-/** What `member drain` and `member resume` say about a host's containers. Older agents leave these fields out. */
+/** What `member drain` and `member resume` say about a host's containers. */
 import {
   array,
   boolean,

@@ -24,7 +24,7 @@ import {
 
 const networkFields = { id: string, name: string, subnet: cidr, internal: boolean };
 
-/** What `network update` can change. Older agents leave these out. */
+/** What `network update` can change. */
 export const networkOptions = {
   /** The names of the hosts with host access, or `all`. */
   hostAccess: optional(either<'all' | readonly string[]>(oneOf('all'), array(string))),
@@ -36,7 +36,6 @@ export const networkOptions = {
 /** A named network as the cluster records it. */
 export const networkEntry = looseObject({
   ...networkFields,
-  // Agents up to 0.4.0 leave these out.
   ...RESTRICTIONS,
   /** The names of the hosts that have not removed the network yet. Empty unless it is being removed. */
   removingOn: array(string),
@@ -65,7 +64,6 @@ export const networkStatus = looseObject({
   ...networkFields,
   ...sliceFields,
   state: oneOf(...LOCAL_NETWORK_STATES),
-  // Agents up to 0.4.0 leave these out.
   policy: RESTRICTIONS.policy,
   egress: RESTRICTIONS.egress,
 });

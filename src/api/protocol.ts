@@ -52,10 +52,7 @@ const logLevel = oneOf(...LOG_LEVELS);
  * one.
  */
 export const METHODS = {
-  /**
-   * The agent's version and process id. `dataDir` is the path that the agent sees. Agents up to 1.0.0 and on
-   * Kubernetes leave it out.
-   */
+  /** The agent's version and process id. `dataDir` is the path that the agent sees; an agent on Kubernetes has none. */
   version: { params: none, answer: looseObject({ version: string, pid: number, dataDir: optional(string) }) },
   status: { params: none, answer: status },
   /** The status of any member, as its own agent reports it. With `withoutVoting`, that agent does not query the voters. */

@@ -9,14 +9,22 @@ export const hostVersion = looseObject({
 });
 export type HostVersion = Parsed<typeof hostVersion>;
 
+/** The oldest release that runs beside this one. deploy/debian/preinst names it too. */
+export const OLDEST_SUPPORTED = '1.3.0';
+
 const VERSION = /^(\d+\.\d+\.\d+)(?:-([\w.-]+))?(?:\+[\w.-]+)?$/;
 
 export function isVersion(text: string | null): text is string {
   return text !== null && VERSION.test(text);
 }
 
+/** Whether an agent of this version is too old to run beside this one. False for an unknown version. */
+export function isUnsupported(version: string | null): boolean {
+  return isVersion(version) && compareVersions(version, OLDEST_SUPPORTED) < 0;
+}
+
 /**
- * Compares two versions; negative if `a` is older. 0.9.0 precedes 0.10.0, and 1.0.0-rc.1 precedes 1.0.0. A
+ * Compares two versions; negative if `a` is older. 2.9.0 precedes 2.10.0, and 3.0.0-rc.1 precedes 3.0.0. A
  * `+build` does not count.
  */
 export function compareVersions(a: string, b: string): number {

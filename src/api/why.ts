@@ -56,7 +56,7 @@ export type BridgeFault = ReturnType<typeof bridgeFault>;
 /** The placeholder for `ip` in a request for a name that only the sender's host can resolve. */
 export const NO_ADDRESS: Ip = toIp('0.0.0.0');
 
-/** The request. Older agents ignore the fields after `port`. */
+/** The request. */
 export const whyFields = {
   ip,
   from: nullable(ip),

@@ -54,7 +54,7 @@ async function examinePort(
   { protocol, first }: PortRange,
 ): Promise<PortExamination | null> {
   return await context.ask('portWhy', { host, protocol, port: first }).catch((error: unknown) => {
-    // Treat the port as not forwarded: an older agent, or one without a database, can still examine other targets.
+    // Treat the port as not forwarded: an agent without a database can still examine other targets.
     if (error instanceof TsflannelError) return null;
     throw error;
   });

@@ -91,8 +91,8 @@ const rollback = openObject({
   /** The name or address of the host that has detected the rollback. */
   witness: string,
   endpoint,
-  /** Whether this host was the only voter. Kept only for versions up to 0.9.0, which write no `contacts`. */
-  isOnlyVoter: boolean,
+  /** Whether this host was the only voter. It is not read, but 1.3.0 rejects a file without it. */
+  isOnlyVoter: optional(boolean),
   contacts: optional(list(contact, KNOWN_MEMBERS_MAX)),
   /** The voters that this host had itself found to be rolled back. */
   unfit: optional(list(nodeId, KNOWN_MEMBERS_MAX)),
@@ -115,10 +115,7 @@ const STATES = {
     ephemeral: flag,
     /** The DNS names that `join` was given. */
     contacts: optional(list(openObject({ host: dnsName, port }), KNOWN_MEMBERS_MAX)),
-    /**
-     * The feature levels that the members support. Malformed records count as missing. Older versions, which would not
-     * keep the records up to date, drop this field when they start.
-     */
+    /** The feature levels that the members support. Malformed records count as missing. */
     levels: (value: unknown): readonly LevelRecord[] | undefined =>
       unlessMalformed(() => levelRecords(value)),
     /**

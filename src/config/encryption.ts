@@ -19,7 +19,7 @@ export interface WireguardConfig {
 }
 
 /**
- * The encryption settings. Both keys are left out without encryption, so earlier versions can read the configuration.
+ * The encryption settings. Both keys are left out without encryption, as in the stored configurations of feature level 5.
  */
 export interface EncryptionConfig {
   /** `wireguard` encrypts the packets to all hosts; `sites` encrypts only packets that do not take a direct path. */
@@ -128,8 +128,8 @@ function readOptions(
 }
 
 /**
- * Reads WireGuard's `MTU`. In a Raft cluster the minimum for IPv6 applies even to an IPv4 network, because members of
- * earlier versions cannot decode a lower value.
+ * Reads WireGuard's `MTU`. In a Raft cluster the minimum for IPv6 applies even to an IPv4 network, because 1.3.0
+ * cannot decode a lower value.
  */
 function readMtu(options: FlannelFields, { ipv6, manager }: NetworkKind): number {
   const min = ipv6 || manager === 'raft' ? OUTER_MTU_MIN : MTU_MIN;

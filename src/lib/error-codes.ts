@@ -149,7 +149,8 @@ export const ERROR_CODES = {
     'token-unknown': 'the cluster has no such token',
     'token-used-up': 'the token has reached its usage limit',
     'too-many-attempts': 'too many joins from this address have failed',
-    'version-too-old': 'the cluster needs a newer version of tsflannel',
+    'version-too-old':
+      'a host runs a version that is too old to join, to vote, or to run beside the one being installed',
     'wrong-cluster':
       'the contacted host belongs to another cluster, or the token is older than all CAs that it presents',
     'wrong-identity': "the node id does not match the host's key",

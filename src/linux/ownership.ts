@@ -36,7 +36,7 @@ const BUILT_IN_RULES: ReadonlyMap<number, number> = new Map([
   [32_767, 253],
 ]);
 
-/** The routing tables for IPv6 probes. Versions up to 0.2.0 put routes for IPv4 probes there too. */
+/** The routing tables for IPv6 probes. */
 const PROBE_TABLES: readonly number[] = Object.values(PROBE_ROUTING).map(({ table }) => table);
 
 /** The tables for replies to forwarded ports, one for each host that forwards them. */

@@ -99,11 +99,6 @@ const CASES: readonly Case[] = [
     { docker_has_subnet: 0, ...warning('docker0-outside-lease') },
     ['DockerWithoutSubnet'],
   ],
-  [
-    'the same under an older agent',
-    { docker_has_subnet: '_', ...warning('docker0-outside-lease') },
-    ['DockerWithoutSubnet'],
-  ],
   ['a container on docker0 beside the subnet', warning('docker0-outside-lease'), []],
   ...['names-unavailable', 'docker-unreadable', 'port-not-served', 'backup-failed'].map(
     (code): Case => [code, warning(code), ['FeatureUnavailable']],

@@ -17,11 +17,8 @@ import { lacking, releasedText } from './surface.ts';
 
 const root = fileURLToPath(new URL('../../', import.meta.url));
 
-/** Errors of the first release that are gone. They occurred only in clusters created before it, so no user has met them. */
-const UNREACHABLE = [
-  '.codes.feature-level[0]: "1", now "2"', // "2" is still given
-  '.codes.no-history: ["1"], now undefined',
-];
+/** Codes that only a host older than 1.3.0 could cause. */
+const RETIRED = ['.codes.port-ranges-withheld: ["warning"], now undefined'];
 
 const commands = await readCommands(async (words) => (await cli([...words, '--help'])).stdout);
 const codes = withCatalogue(codesOf(join(root, 'src/main.ts')));
@@ -36,7 +33,7 @@ describe.each(RELEASES)('this build keeps from %s', (release) => {
 
   test('every error, problem and finding code, with its exit code or severity', () => {
     const gone = lacking(release, 'codes', 'Codes of errors, problems and findings', { codes });
-    expect(gone.filter((one) => !UNREACHABLE.includes(one))).toEqual([]);
+    expect(gone.filter((one) => !RETIRED.includes(one))).toEqual([]);
   });
 
   test('every metric with its kind and labels', () => {

@@ -1,7 +1,6 @@
 /**
  * Synchronises this host's copy of the cluster time with each new leader, and saves it to clock.json: after each
- * synchronisation, every ten minutes, and when the agent stops. None of this adds to the Raft log, unless the leader
- * runs an older version.
+ * synchronisation, every ten minutes, and when the agent stops. None of this adds to the Raft log.
  */
 import type { Replica } from '../../cluster/replica/replica.ts';
 import { Worker } from '../../lib/async/worker.ts';

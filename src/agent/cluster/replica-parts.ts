@@ -6,8 +6,10 @@
 import { problem } from '../../api/problems/catalogue.ts';
 import { isPathUp } from '../../api/status.ts';
 import type { Membership } from '../../cluster/cluster-file.ts';
+import { BaseLevel } from '../../cluster/leader/base-level.ts';
 import { startLeaderDuties } from '../../cluster/leader/leader.ts';
 import { keepVoterAddresses } from '../../cluster/peers/member-addresses.ts';
+import { OlderMembers } from '../../cluster/peers/older-members.ts';
 import { restoreFormerMembers } from '../../cluster/recovery/former-members.ts';
 import { HistoryWatch } from '../../cluster/recovery/history-watch.ts';
 import { RecoveryPlanWatch } from '../../cluster/recovery/recovery-plan-watch.ts';
@@ -60,6 +62,8 @@ export function startReplicaParts(
   const backups = parts.add(new Backups({ directory: dataFiles(dataDir).backups, replica, nodeId, log }));
   parts.add(keepVoterAddresses(replica, dataDir, log));
   parts.add(replica.levels.keep(dataDir, log));
+  parts.add(new BaseLevel(replica, log));
+  parts.add(new OlderMembers(replica));
   parts.add(replica.slotRecords.keep(replica, dataDir, log));
   parts.add(startCertificateRenewal(replica, dataDir, log));
   parts.add(keepClock(replica, dataDir, membership.clusterId, log));

@@ -83,7 +83,7 @@ export const RESTORED_HOST_PROBLEMS = {
     text: ({ name }) =>
       `Host ${name} is running, but cannot verify the leader, because it has missed too many replacements of the CA.`,
     traits: ({ step }) => stepTraits(step),
-    fix: ({ step }) => `${stepText(step)} If it runs version 0.10.0 or older, upgrade it first.`,
+    fix: ({ step }) => stepText(step),
   }),
   'peer-rolled-back': defineForRaft({
     title: 'Another host was rolled back',

@@ -112,8 +112,8 @@ async function findReachable(context: Context, node: string): Promise<PeerStatus
 }
 
 /**
- * The forwarded ports for which a host is the last entry or target host. Empty if the request fails: an older agent
- * does not support it, and any other error will recur in the removal itself.
+ * The forwarded ports for which a host is the last entry or target host. Empty if the request fails, because
+ * the error will recur in the removal itself.
  */
 async function lastRolesOf(context: Context, node: string): Promise<readonly LastRole[]> {
   return await context.ask('memberPorts', { node }).catch((error: unknown) => {

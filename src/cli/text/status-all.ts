@@ -81,8 +81,7 @@ function unreportedLearners(hosts: readonly Host[]): readonly SharedProblem[] {
     const paths = statuses.flatMap(({ peers }) => peers.find((peer) => peer.id === id)?.path ?? []);
     const isHostUp = paths.some(isPathUp);
     const isListed = problems.some(({ code, peers }) => REPORTS_HOST.includes(code) && peers?.includes(name));
-    // A path that is down also counts as a report: an older agent reports the peer without naming it in `peers`.
-    if (isListed || (!isHostUp && paths.includes('down'))) return [];
+    if (isListed) return [];
     return [{ ...problem('learner-missing', { name, isHostUp }), hosts: [name] }];
   });
 }

@@ -46,9 +46,8 @@ export function withSlot(
   if (inherited !== undefined) return { ...command, slot: inherited };
 
   const removalOrder = new Map(state.expired.map((replicaId, index) => [replicaId, index]));
-  // A returning host with version 0.7.0 does not request its old slot if that is the lowest free one. So slots without a
-  // record are avoided only for new hosts, which have no previous subnet.
-  const maybeClaimedMax = command.previous.length === 0 ? subnetsEverUsed(state) : 0;
+  // A slot without a record may still be claimed by a host that returns.
+  const maybeClaimedMax = subnetsEverUsed(state);
   const rankOf = (slot: number): number => {
     const record = records.get(slot);
     if (record === undefined) return slot <= maybeClaimedMax ? MAYBE_CLAIMED : UNCLAIMED;

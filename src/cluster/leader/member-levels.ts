@@ -1,6 +1,6 @@
 /**
  * Remembers the highest feature level that each member supports, so that a command can use a new feature while a host is
- * switched off. The records are not in the log, because older members could not read them there.
+ * switched off. The records are not in the log, because every new session changes one.
  *
  * A level is learned from the join request, and again from every new session, which reveals upgrades and rollbacks. Voters
  * query each other about the members that they are not connected to, and the later observation wins. A record belongs to a
@@ -39,6 +39,10 @@ interface LevelsReplica extends RpcClient {
   onChange(listener: () => void): void;
 }
 
+export interface BlockingMember extends LevelObstacle {
+  readonly replicaId: ReplicaId;
+}
+
 export class MemberLevels {
   readonly #replica: LevelsReplica;
   readonly #records: Map<ReplicaId, LevelRecord>;
@@ -75,7 +79,7 @@ export class MemberLevels {
    * The members that keep the cluster from rising to `level`. With `trustsRecords`, a member that is not responding is
    * no obstacle if it supported the level when it was last seen.
    */
-  async obstacles(level: number, trustsRecords: boolean): Promise<readonly LevelObstacle[]> {
+  async obstacles(level: number, trustsRecords: boolean): Promise<readonly BlockingMember[]> {
     const others = this.#others();
     const [reported] = await Promise.all([
       Promise.all(others.map(({ replicaId }) => this.probe(replicaId, SURVEY_MS))),
@@ -85,7 +89,7 @@ export class MemberLevels {
       const current = reported[index] ?? null;
       const known = current ?? (trustsRecords ? this.#records.get(replicaId)?.level : undefined);
       if (known !== undefined && known >= level) return [];
-      return [{ name, isOutdated: known !== undefined, isResponding: current !== null }];
+      return [{ replicaId, name, isOutdated: known !== undefined, isResponding: current !== null }];
     });
   }
 
@@ -144,7 +148,6 @@ export class MemberLevels {
     const request = { method: 'member-levels', replicas: members.map(({ replicaId }) => replicaId) } as const;
     const voters = replica.raft.configuration.voters.filter((voter) => this.#isConnected(voter));
     const responses = await Promise.all(voters.map((voter) => replica.ask(voter, request, signal)));
-    // An older voter rejects the request. It has no records.
     for (const record of responses.flatMap((one) => (one?.kind === 'member-levels' ? one.levels : [])))
       if (record.seenAt > (this.#records.get(record.replicaId)?.seenAt ?? 0)) this.#store(record);
     return !responses.includes(undefined);

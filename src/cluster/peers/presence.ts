@@ -67,7 +67,7 @@ export async function askPresence(
     const request = encodeRpc({ method: 'presence', ...signed, pingsSubnet });
     const response = parseRpcAnswer(await session.request(request, { signal }));
     if (response?.kind === 'presence') return { nodeId, endpoint, found: response.found };
-    // An older agent does not know the request. If it has this host's key, it can only be the original.
+    // An agent that refuses the request but has this host's key can only be the original.
     return { nodeId, endpoint, found: nodeId === identity.nodeId ? 'agent' : 'nothing' };
   } catch (error) {
     if (error instanceof TransportError) return null;

@@ -1,8 +1,8 @@
 /**
  * Restores the effects of `member drain` and `member demote` after a recovery, which drops each host's member record
  * until the host joins again. The recovering host notes these settings in cluster.json, and proposes them as soon as it
- * sees the join. They are not in the replicated state, because a new field would keep hosts with an older version from
- * joining after a disaster.
+ * sees the join. They are not in the replicated state, because a new field would keep hosts with 1.3.0 from joining
+ * after a disaster.
  */
 
 import { Worker } from '../../lib/async/worker.ts';
@@ -32,7 +32,7 @@ export function formerMembersOf(
 
 /**
  * The commands that give a returned member its former settings. A learner normally requests its role itself, but not if
- * it has an older version or has lost its database. An explicit `join --voter` is respected, unless the host is in
+ * it has lost its database. An explicit `join --voter` is respected, unless the host is in
  * `--peers`, which would have made it a voter anyway. Pure.
  */
 export function restoringProposals(

@@ -30,8 +30,7 @@ import type { NodeId } from '../state/members/node-id.ts';
 import { memberByReplica } from '../state/state.ts';
 
 /**
- * Sends the `history` request to a member. Resolves with undefined if the member is unreachable, refuses, or
- * is too old to know the request.
+ * Sends the `history` request to a member. Resolves with undefined if the member is unreachable or refuses.
  */
 export async function requestHistory(
   replica: Replica,

@@ -299,7 +299,7 @@ export class HistoryWatch implements AsyncDisposable {
     return 2 * present.length > voters.length;
   }
 
-  /** The other host's `HistorySide`, inferred from this host's records, because versions up to 0.9.0 send none. */
+  /** The other host's `HistorySide`, inferred from this host's records, for a host that has sent none. */
   #presumedSide(other: NodeId): HistorySide {
     const { state, raft, conflictWith } = this.#replica;
     const { voters } = raft.configuration;

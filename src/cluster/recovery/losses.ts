@@ -13,7 +13,7 @@ import { lostRevocations, tokenListsOf } from './revocations.ts';
 /** The parts of a host's cluster state whose loss a user would notice. */
 export interface Contents {
   readonly inventory: readonly InventoryItem[];
-  /** The valid and the revoked tokens; undefined from versions up to 0.9.0, which do not send them. */
+  /** The valid and the revoked tokens; undefined if the host has not sent them. */
   readonly tokens: TokenLists | undefined;
 }
 

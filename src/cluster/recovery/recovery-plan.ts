@@ -60,7 +60,7 @@ export interface Report extends NodeRef {
   readonly lastTerm: number;
   readonly lastIndex: number;
   /**
-   * The voters that the responder knows. Empty from an older version, and from a learner, whose statements
+   * The voters that the responder knows. Empty if it has withheld its status, and from a learner, whose statements
    * about others do not count.
    */
   readonly voters: readonly NodeRef[];

@@ -201,7 +201,7 @@ function reportOf(
     return { ...rest, rolledBackOrDamaged, id, epoch, sender };
   }
 
-  // An older version does not know the status request, so its response to the probe is all there is.
+  // A voter withholds its status from a host that it does not know, so its response to the probe is all there is.
   const hasQuorum = probe.leader !== null || probe.isLeader;
   return { ...ofItself, hasQuorum, sender, role: probe.isLeader ? 'voter' : role };
 }

@@ -8,6 +8,7 @@ import { statusForLearners } from '../../api/problems/for-learners.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { Log } from '../../lib/logging/log.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
+import { programVersion } from '../../lib/program/version.ts';
 import type { RollCall } from '../absence/roll-call.ts';
 import { type AdmittingReplica, answerSigned } from '../admission/admission.ts';
 import type { FoundingRound } from '../admission/founding.ts';
@@ -189,6 +190,9 @@ export class RpcServer {
         return { kind: 'member-levels', levels: replica.levels.recordsOf(request.replicas) };
       case 'roll-call':
         return await replica.rollCall.respond(request.replicas);
+      case 'version':
+        // The leader asks before a promotion, which does not wait for this host's data plane.
+        return { kind: 'host-view', view: { version: programVersion() } };
       case 'forward':
         return await this.#forwarder.forward(caller.replica, request);
       default:

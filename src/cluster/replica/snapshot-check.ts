@@ -1,7 +1,7 @@
 /**
  * Halts a replica before its state is replaced by a leader's snapshot from a diverged history. This is the fallback for
  * ancestry-check.ts, which relies on the leader's list of applied commands. That check has no answer when the leader
- * runs an older version or has lost its list, or when the replica's last command predates the list.
+ * has lost its list, or when the replica's last command predates the list.
  */
 import { HistoryConflictError, type RaftNode, type ReplicaId } from '../../../raft/index.ts';
 import { findContradiction, findLostNetwork } from '../state/ancestry-rules.ts';

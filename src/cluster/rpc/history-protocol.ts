@@ -38,7 +38,7 @@ const historyPosition = openObject({
 });
 export type HistoryPosition = Parsed<typeof historyPosition>;
 
-/** What one of two hosts with different histories says of itself. Versions up to 0.9.0 leave it out. */
+/** What one of two hosts with different histories says of itself. */
 const historySide = openObject({
   isLearner: boolean,
   isOnlyVoter: boolean,

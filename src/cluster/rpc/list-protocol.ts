@@ -84,12 +84,11 @@ export const LISTS_REQUEST = {
   all: boolean,
   /** The hosts whose list the sender could not build, and needs whole. */
   missing: list(nodeId, MEMBERS_MAX),
-  /** The present version of the sender's own list. Version 0.4.0 leaves it out, and ignores it. */
+  /** The present version of the sender's own list. */
   own: optional(listVersion),
   /**
    * The index of the sender's log, set in all requests of a learner. A learner accepts references for the lists that
-   * the log had by this index, and needs no update if only `isRelayed` has changed. Versions up to 0.8.0 ignore this
-   * field and the next.
+   * the log had by this index, and needs no update if only `isRelayed` has changed.
    */
   logIndex: optional(integer(0)),
   /** Asks to leave out the references, because the sender gets them from another voter. */

@@ -62,6 +62,6 @@ export const REPLICA_STATUS_RESPONSE = {
   sender: senderStatus,
   /** The responder's status. Only a sender that is a member or has a lease gets it. */
   standing: optional(replicaStatus),
-  /** Set if a leader has contradicted the responder's committed entries. Versions up to 0.10.0 leave it out. */
+  /** Set if a leader has contradicted the responder's committed entries. */
   hasDiverged: flag,
 };

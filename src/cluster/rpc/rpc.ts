@@ -49,7 +49,7 @@ import { REPLICA_STATUS_REQUEST, REPLICA_STATUS_RESPONSE } from './replica-statu
 export const ADDRESS_LOOKUPS_MAX = 64;
 /** The maximum number of replicas in one `try-connect` request. */
 export const CONNECT_TARGETS_MAX = 16;
-/** The maximum number of replicas in one `roll-call` request. Older voters get `whereabouts` in its place. */
+/** The maximum number of replicas in one `roll-call` request. */
 export const ROLL_CALL_MAX = ADDRESS_LOOKUPS_MAX;
 export const LIST_MAX = 1_024;
 const MESSAGE_LENGTH_MAX = 1_024;
@@ -180,7 +180,7 @@ const ANSWERS = {
     leader: nullable(endpoint),
     /** The leader's local address, if that is not the one in `leader`. */
     leaderLocalAddress: optional(address),
-    /** The address from which the probe came. Older agents leave it out. */
+    /** The address from which the probe came. */
     seenAt: optional(address),
     /** The names of the voters that the host has no contact with. */
     missing: list(textUpTo(255), LIST_MAX),

@@ -73,7 +73,9 @@ import { PORT_HOSTS, portMappings, portRanges, publications } from './ports/forw
  * one.
  */
 export const FEATURE_LEVEL = 11;
-/** The lowest feature level. A new cluster starts at this level unless its configuration needs a higher one. */
+/** The level that every supported release knows. A new cluster starts there, and base-level.ts raises an older one to it. */
+export const BASE_LEVEL = 11;
+/** The lowest feature level in stored data. */
 export const FEATURE_LEVEL_MIN = 5;
 
 export const featureLevel = integer(FEATURE_LEVEL_MIN, FEATURE_LEVEL);
@@ -149,10 +151,7 @@ const COMMANDS = {
     config: networkConfig,
     /** True (from `--yes`) if hosts whose leases do not fit the new configuration may get other subnets. */
     moveLeases: boolean,
-    /**
-     * The host on which the user asked for the change. The first release of tsflannel leaves this field out if the
-     * configuration stays the same.
-     */
+    /** The host on which the user asked for the change. Logs of 0.1.0 lack it where the configuration stays the same. */
     by: optional(nodeId),
   },
   /** Raises the feature level. All members support the new level, and hosts that join later must support it too. */
@@ -309,7 +308,7 @@ export function levelFor(config: NetworkConfig): number {
   return newestSetting(config).level;
 }
 
-export function levelOfToken({ ephemeral }: TokenGrant): 1 | 11 {
+function levelOfToken({ ephemeral }: TokenGrant): 1 | 11 {
   return ephemeral ? 11 : 1;
 }
 

@@ -26,7 +26,7 @@ export interface Prober extends RpcClient {
 
 /**
  * Has each prober connect to each target (at most CONNECT_TARGETS_MAX), and returns the results. A prober that is
- * not responding, or runs a version below feature level 7, contributes no attempts.
+ * not responding contributes no attempts.
  */
 export async function attemptConnections(
   replica: Prober,

@@ -1,6 +1,6 @@
 /**
  * The leader's evidence about which hosts accept connections. A learner is promoted only after the voters have just
- * connected to it. The voters are checked as well, because earlier versions promoted any host, and networks change.
+ * connected to it. The voters are checked as well, because networks change.
  *
  * Checks run in the background, so that a host behind a silent firewall delays none of the leader's other duties. One
  * instance serves one term: like PeerHealth, a leader trusts only what it has seen itself.

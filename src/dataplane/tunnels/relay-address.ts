@@ -37,8 +37,8 @@ export function isTranslated({ attributes }: Lease): boolean {
 }
 
 /**
- * True if the holder of a lease offers to relay. Only a probe shows that it really relays, because older versions have
- * no relay rules.
+ * True if the holder of a lease offers to relay. Only a probe shows that it really relays, because its firewall may
+ * lack the rules.
  */
 export function offersRelay({ state, attributes }: Lease): boolean {
   return state === 'active' && attributes.wireguard !== undefined && attributes.noRelay !== true;

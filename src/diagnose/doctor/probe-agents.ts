@@ -56,12 +56,12 @@ export async function probeAgents(
  */
 async function probeHost(announced: Target, local: readonly Target[]): Promise<Contact> {
   const results = await Promise.all([probeAgent(announced), ...local.map(probeAgent)]);
-  return results.find(({ featureLevel }) => featureLevel !== null) ?? results[0];
+  return results.find(({ clockAheadMs }) => clockAheadMs !== null) ?? results[0];
 }
 
 async function probeAgent(member: Target): Promise<Contact> {
   const outcome = await connectTo(member);
-  if (outcome !== 'answered') return { ...member, outcome, clockAheadMs: null, featureLevel: null };
+  if (outcome !== 'answered') return { ...member, outcome, clockAheadMs: null };
   const endpoint = { host: member.ip, port: member.port };
   const sentMs = Date.now();
   const answer = await probe(
@@ -75,7 +75,6 @@ async function probeAgent(member: Target): Promise<Contact> {
     ...member,
     outcome,
     clockAheadMs: answer === null ? null : Math.round(answer.timeMs - halfwayMs),
-    featureLevel: answer?.featureLevel ?? null,
   };
 }
 

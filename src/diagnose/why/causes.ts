@@ -171,8 +171,8 @@ function outsideForHost(facts: GatheredFacts): Conclusion | null {
 }
 
 /**
- * The conclusion if the client's agent cannot determine the client's route. An agent of version 0.4.0, or one that
- * cannot query its container runtime, knows only the cluster's networks.
+ * The conclusion if the client's agent cannot determine the client's route. An agent that cannot query its
+ * container runtime knows only the cluster's networks.
  */
 function unknownRoute(facts: GatheredFacts): Conclusion | null {
   const { index, target, targetHost, client, answer } = facts;

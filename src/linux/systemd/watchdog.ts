@@ -2,9 +2,8 @@
  * Has systemd restart an agent whose event loop has frozen. The keep-alives come from a plain timer, and never
  * depend on the disk or on other hosts, whose faults a restart would not fix.
  *
- * The unit has AGENT_WATCHDOG_SEC instead of WatchdogSec, and the agent turns the watchdog on. So a newer unit does not
- * kill an older agent, which sends no keep-alives. Under an older unit the watchdog stays off, so its abort cannot dump
- * a core with keys in it.
+ * The unit has AGENT_WATCHDOG_SEC instead of WatchdogSec, and the agent turns the watchdog on. So it stays off under a
+ * unit that lacks the variable, whose default signal would dump a core with keys in it.
  */
 import { notifySystemd } from './sd-notify.ts';
 

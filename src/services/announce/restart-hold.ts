@@ -124,7 +124,7 @@ export class RestartHold {
   }
 
   /**
-   * Whether a running agent may learn of changes only from the log: the agent is too old, a list is too large, or the
+   * Whether a running agent may learn of changes only from the log: a list is too large, or the
    * cluster is so large that a learner gets the lists from a single voter, which may have failed.
    */
   #isLogNeeded({ own, hosts }: Catalog): boolean {

@@ -43,7 +43,7 @@ const mountDigests = cached((local: readonly LocalContainer[]): readonly string[
   writersAmong(local).flatMap(({ project, mounts }) => mounts.map((mount) => digestOf(project, mount))),
 );
 
-/** The digest that reports the state of a service. It matches no mount's digest, so older agents ignore it. */
+/** The digest that reports the state of a service. It matches no mount's digest. */
 export function stateDigest(project: string, state: ServiceState, service: string): string {
   return digestOf(project, `${state}:${service}`);
 }

@@ -151,7 +151,7 @@ export class AttemptLog<R extends RecordedAttempt, O> {
 
   /**
    * Whether the records have reached the total limit, or that of one client. `overflowMs` is not enough, because
-   * releases up to 0.5.0 did not set it when these limits dropped a record.
+   * files of releases up to 0.5.0 lack it where these limits have dropped a record.
    */
   #isAtLimit(records: readonly R[]): boolean {
     return (

@@ -5,7 +5,7 @@
 import { readFileSync, rmSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
-import { passes, readOnce, until } from '../../support/eventually.ts';
+import { becomes, until } from '../../support/eventually.ts';
 import { Agent, executable } from '../../support/lab/agent.ts';
 import { containers, fourHosts, type Hosts, healthy, routed, voters } from '../../support/lab/cluster.ts';
 import type { Container, Host, Lab } from '../../support/lab/lab.ts';
@@ -44,24 +44,23 @@ describe('an upgrade, host by host', () => {
     const peers = agents.map(({ host }) => host.address).join(',');
     ({ token } = await first.init(['--peers', peers]));
     for (const agent of [second, third]) await agent.join(token, [first.host.address]);
-    // One change that counts, and one that changes nothing: the release writes them in two forms.
     const config = { Network: '10.5.0.0/16', Backend: { Type: 'host-gw', MTU: 1_400 } };
-    for (let times = 0; times < 2; times++) await first.ask('configSet', { config, yes: false });
+    await first.ask('configSet', { config, yes: false });
     await routed(agents);
     await voters(agents, 3);
     subnets = agents.map(({ subnet }) => subnet);
     box = await containers(lab, agents);
   });
 
-  /** Changes each host in turn to the build at `path`, with the health check of `page`, and pings on both kinds of path. */
-  async function roll(path: string, page: string): Promise<void> {
+  /** Changes each host in turn to the build at `path`, with the manual's health check, and pings on both kinds of path. */
+  async function roll(path: string): Promise<void> {
     const traffic = await startTraffic([
       [box('a'), box('b')],
       [box('d'), box('a')],
     ]);
     for (const agent of agents) {
       await exchange(agent, path);
-      expect(await runScript(agent, documented(page, 'check'))).toMatchObject({ code: 0 });
+      expect(await runScript(agent, documented('guides/upgrading.md', 'check'))).toMatchObject({ code: 0 });
       await voters(agents, 3);
       await commits(agents);
     }
@@ -82,16 +81,17 @@ describe('an upgrade, host by host', () => {
   });
 
   test('changes no lease and loses no packet in any mix of versions', async () => {
-    await roll(executable(), 'guides/upgrading.md');
+    await roll(executable());
     await healthy(agents);
-    // The release's database was readable by whoever could enter the data directory.
-    expect(statSync(join(agents[0].dataDir, 'raft')).mode & 0o777).toBe(0o700);
+    await becomes('the state', () => agents[0].ask('snapshotSave', {}), {
+      data: { state: { state: { featureLevel: 11 } } },
+    });
     const history = await agents[0].json<{ by: { name: string } }[]>(['config', 'history']);
     expect(history.map(({ by }) => by.name)).toEqual(['a', 'a']);
   });
 
-  test('can be rolled back while no new feature is in use', async () => {
-    await roll(released.executable, 'reference/versions.md');
+  test('can be rolled back', async () => {
+    await roll(released.executable);
   });
 
   test("the previous release's lease cache keeps containers connected when the database is lost", async () => {
@@ -116,15 +116,6 @@ describe('an upgrade, host by host', () => {
     await routed([...agents, late]);
     const container = await late.container(lab);
     await reaches(container, box('d').address);
-  });
-
-  test("the web UI's query gets a status from the previous release whenever the plain query does", async () => {
-    const { id } = (await readOnce(agents[0].status())).node;
-    await passes('the status of a', async () => {
-      const { reason } = await late.ask('hostStatus', { id });
-      expect(reason).not.toBe('silent');
-      expect(await late.ask('hostStatus', { id, withoutVoting: true })).toMatchObject({ reason });
-    });
   });
 
   test("both versions follow a CA rotation, and the previous release's token stays valid", async () => {

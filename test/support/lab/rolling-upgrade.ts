@@ -47,18 +47,6 @@ export function documented(page: string, label: string): string {
   return line;
 }
 
-/**
- * Runs the manual's health check for every version as it is printed. `seconds` replaces the time for which it waits, so that a
- * test of a broken host need not.
- */
-export function documentedCheck(agent: Agent, seconds?: number): Promise<RunResult> {
-  const line = documented('reference/versions.md', 'check');
-  return runScript(
-    agent,
-    seconds === undefined ? line : line.replaceAll(/timeout \d+/g, `timeout ${seconds}`),
-  );
-}
-
 /** Runs a script in which `tsflannel` is the program that the host has installed. */
 export function runScript(agent: Agent, script: string): Promise<RunResult> {
   const bin = join(agent.host.directory, 'bin');

@@ -1,7 +1,6 @@
 /** The record of a healthy host with one peer on its L2. A test changes the fields that it is about. */
 
 import type { PathStatus, Status } from '../../../src/api/status.ts';
-import { FEATURE_LEVEL } from '../../../src/cluster/state/command.ts';
 import type { LeaseSnapshot } from '../../../src/cluster/state/leases/lease.ts';
 import type { NodeId } from '../../../src/cluster/state/members/node-id.ts';
 import type { NetworkConfig } from '../../../src/config/network-config.ts';
@@ -238,7 +237,6 @@ export const healthy: HostRecord = {
       port: 6473,
       outcome: 'answered',
       clockAheadMs: 3,
-      featureLevel: FEATURE_LEVEL,
     },
   ],
 };

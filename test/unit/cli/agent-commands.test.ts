@@ -258,12 +258,10 @@ describe('token', () => {
     ]);
   });
 
-  test('create --role learner requests a binding token, and warns if an older agent ignores that', async () => {
+  test('create --role learner requests a binding token', async () => {
     const { asked } = await agent();
-    const { stdout, stderr } = await run('token create --role learner');
+    await text('token create --role learner');
     expect(asked('tokenCreate')).toMatchObject([{ role: 'learner', binding: true }]);
-    expect(stdout).toContain('--learner --detach\n');
-    expect(stderr).toContain('too old to enforce --role learner');
   });
 
   test('list shows tokens, and revoke revokes one', async () => {

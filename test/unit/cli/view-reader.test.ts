@@ -4,7 +4,6 @@ import type { AgentApi } from '../../../src/api/protocol.ts';
 import type { RaftStatus, Status } from '../../../src/api/status.ts';
 import { viewReader } from '../../../src/cli/view-reader.ts';
 import { buildStatus } from '../../../src/diagnose/status/health.ts';
-import { EXIT, TsflannelError } from '../../../src/lib/errors.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { fakeAgent, hostB } from '../../support/fakes/fake-agent.ts';
 import { healthy } from '../../support/samples/status.ts';
@@ -22,17 +21,6 @@ test('each read of two hosts takes two requests', async () => {
   expect((await read()).hosts).toMatchObject([{ health: 'healthy' }, { health: 'silent' }]);
   await read();
   expect(requests).toEqual(['overview', 'hostStatus', 'overview', 'hostStatus']);
-});
-
-test('an agent without the method overview gives the same view', async () => {
-  const unknown = TsflannelError.of(
-    'protocol-mismatch',
-    EXIT.failed,
-    'Unknown method.',
-    'Restart the agent.',
-  );
-  const older = fakeAgent({ overview: () => Promise.reject(unknown) });
-  expect(await readerOf(older)()).toEqual(await readerOf(fakeAgent())());
 });
 
 describe('the other hosts query the voters', () => {

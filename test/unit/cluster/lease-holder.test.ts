@@ -155,35 +155,6 @@ it('a host does not lose its subnet because of log entries older than its own le
   expect(holder.refusal?.code).toBe('displaced');
 });
 
-it('a leader that cannot read the new fields still gets the other changes', async () => {
-  const history = cluster(1);
-  history.expect('acquired', acquireCommand(1));
-  const { state } = history;
-  const proposed: Proposal[] = [];
-  const propose = async (proposal: Proposal): Promise<never> => {
-    proposed.push(proposal);
-    throw new TsflannelError(userError('not-understood', EXIT.failed, 'Unknown request.', 'Upgrade.'));
-  };
-  const changed = { ...attributes(1), linkMtu: 1400 };
-  await using _holder = new LeaseHolder({
-    replica: { state, clusterTime: state.time, propose, readBarrier: async () => {}, ...changeEvents() },
-    nodeId: node(1),
-    describe: (mayRaiseLevel) => ({
-      profile: profile(1),
-      attributes: mayRaiseLevel ? { ...changed, noRelay: true } : changed,
-    }),
-    previous: () => [],
-    bridgesOn: () => [],
-    renewMarginMs: 1,
-    log,
-  });
-  await vi.advanceTimersByTimeAsync(10_000);
-  expect(proposed.slice(0, 2).map((one) => 'attributes' in one && one.attributes)).toEqual([
-    { ...changed, noRelay: true },
-    changed,
-  ]);
-});
-
 const FIRST_SUBNET = toCidr('10.5.1.0/24');
 
 /** The holder of host 1 of two, over a real state machine. The host had FIRST_SUBNET before, and its clock stands still. */

@@ -143,17 +143,11 @@ describe('the label', () => {
     const network = { id: 'id', name: 'shop', subnets: [], device: bridgeOf({ id: SHOP }) };
     return localContainers([container], [network as unknown as EngineNetwork], [], NETWORKS);
   }
-  const reported = (
-    containers: ReturnType<typeof local>,
-    addresses = ADDRESSES,
-    isWithheld = false,
-    hasDns = true,
-  ) =>
+  const reported = (containers: ReturnType<typeof local>, addresses = ADDRESSES, hasDns = true) =>
     labelProblems(containers, {
       services: servicesOf(addresses, []),
       hosts: [],
       networks: NETWORKS,
-      isWithheld,
       hasDns,
     })
       .map(({ text }) => text)
@@ -177,9 +171,7 @@ describe('the label', () => {
     const containers = local('api', { labels: { 'com.docker.compose.service': 'API' } });
     const services = servicesOf([assigned(SHOP, 'api', '10.6.0.8')], [host(1, published(containers))]);
     expect(services.flatMap(activeReplicas)).toHaveLength(1);
-    expect(
-      labelProblems(containers, { services, hosts: [], networks: NETWORKS, isWithheld: false, hasDns: true }),
-    ).toEqual([]);
+    expect(labelProblems(containers, { services, hosts: [], networks: NETWORKS, hasDns: true })).toEqual([]);
   });
 
   test('is ignored silently on a container of "compose run"', () => {
@@ -229,11 +221,10 @@ describe('the label', () => {
     expect(labelProblems(local('new'), facts)[0]?.text).toContain('Host h3 holds the most, at least 12.');
   });
 
-  test('is reported while no address is left, older hosts keep it from getting one, or DNS is off', () => {
+  test('is reported while no address is left or DNS is off', () => {
     const full = Array.from({ length: 13 }, (_, n) => assigned(SHOP, `s${n}`, `10.6.0.${n + 2}`));
     expect(reported(local('new'), full)).toContain('no service address is left');
     expect(reported(local('new'), full.slice(1))).toBe('');
-    expect(reported(local('new'), [], true)).toContain('older version');
-    expect(reported(local('backend'), ADDRESSES, false, false)).toContain('DNS is turned off');
+    expect(reported(local('backend'), ADDRESSES, false)).toContain('DNS is turned off');
   });
 });

@@ -1,9 +1,9 @@
-/** The announcer against the real state machine, behind a leader that raises the feature level only up to `supported`. */
+/** The announcer against the real state machine. */
 
 import { once } from 'node:events';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { checkedBytes } from '../../../src/cluster/leader/leader.ts';
-import { commandVersion, type Proposal } from '../../../src/cluster/state/command.ts';
+import { BASE_LEVEL, type Proposal } from '../../../src/cluster/state/command.ts';
 import { EMPTY_LIST, type HostNames } from '../../../src/cluster/state/containers/host-list.ts';
 import { toClusterTime } from '../../../src/cluster/state/leases/lease.ts';
 import type { ServiceId } from '../../../src/cluster/state/networks/service-addresses.ts';
@@ -15,10 +15,9 @@ import { acquireCommand, cluster, node } from '../../support/samples/cluster-sta
 import { named } from '../../support/samples/services.ts';
 
 const DB = named('shop-db-1 db', '10.5.1.2', { project: 'shop' });
-const plain = ({ names, addresses }: typeof DB) => ({ names, addresses });
 
-function announce(own: HostNames, supported: number, services: readonly ServiceId[] = []) {
-  const replica = cluster(1);
+function announce(own: HostNames, services: readonly ServiceId[] = []) {
+  const replica = cluster(1, { featureLevel: BASE_LEVEL });
   replica.expect('acquired', acquireCommand(1));
   for (const { network: id } of services)
     replica.expect('network-created', {
@@ -29,13 +28,10 @@ function announce(own: HostNames, supported: number, services: readonly ServiceI
       internal: false,
     });
   const time = toClusterTime(0);
-  if (services.length > 0) replica.apply({ kind: 'raise-level', featureLevel: 7, time });
   const quorum = { isLost: false };
   const propose = async (proposal: Proposal, signal: AbortSignal) => {
     if (quorum.isLost) await once(signal, 'abort');
     signal.throwIfAborted();
-    const featureLevel = commandVersion(proposal);
-    if (featureLevel <= supported) replica.apply({ kind: 'raise-level', featureLevel, time });
     checkedBytes({ ...proposal, time }, replica.state);
     announcer.update(catalog);
     return {
@@ -65,8 +61,8 @@ function announce(own: HostNames, supported: number, services: readonly ServiceI
   } as unknown as Catalog;
   announcer.update(catalog);
   const recorded = () => {
-    const { featureLevel, names, services } = replica.state;
-    return { featureLevel, containers: names.get(node(1)), ownedNames: services.get(node(1)) };
+    const { names, services } = replica.state;
+    return { containers: names.get(node(1)), ownedNames: services.get(node(1)) };
   };
   const change = (containers: HostNames['containers']): void => {
     catalog = { ...catalog, own: { ...EMPTY_LIST, containers } };
@@ -75,64 +71,33 @@ function announce(own: HostNames, supported: number, services: readonly ServiceI
   return { announcer, change, quorum, recorded, replica };
 }
 
-test('Compose projects are announced if all hosts support them', async () => {
-  const { announcer, recorded } = announce({ containers: [DB], ownedNames: ['db.shop'] }, 7);
-  await vi.waitFor(
-    () => expect(recorded()).toEqual({ featureLevel: 7, containers: [DB], ownedNames: ['db.shop'] }),
-    10_000,
-  );
-  expect(announcer.isWithholding).toBe(false);
-});
-
-test('only container names are announced while hosts are at feature level 6, and this is reported', async () => {
-  const { announcer, recorded } = announce({ containers: [DB], ownedNames: ['db.shop'] }, 6);
-  await vi.waitUntil(() => announcer.isWithholding, 10_000);
-  expect(recorded()).toEqual({ featureLevel: 6, containers: [plain(DB)] });
-});
-
-test('the feature level stays at 6, which allows downgrades, while no container has a Compose project', async () => {
-  const { recorded } = announce({ containers: [{ ...DB, project: null }], ownedNames: [] }, 7);
-  await vi.waitUntil(() => recorded().containers !== undefined, 10_000);
-  expect(recorded()).toEqual({ featureLevel: 6, containers: [plain(DB)] });
+test('Compose projects are announced', async () => {
+  const { recorded } = announce({ containers: [DB], ownedNames: ['db.shop'] });
+  await vi.waitFor(() => expect(recorded()).toEqual({ containers: [DB], ownedNames: ['db.shop'] }), 10_000);
 });
 
 const BACKEND = { network: '00000000aa', name: 'backend' };
 const API = named('shop-api-1 api', '10.6.1.2', { project: 'shop', network: BACKEND.network });
 
-test('a service gets its address and replicas if all hosts support feature level 8', async () => {
+test('a service gets its address and replicas', async () => {
   const containers = [{ ...API, service: 'backend' }];
-  const { recorded, replica } = announce({ containers, ownedNames: [] }, 8, [BACKEND]);
+  const { recorded, replica } = announce({ containers, ownedNames: [] }, [BACKEND]);
   await vi.waitFor(() => {
     expect(replica.state.serviceAddresses).toMatchObject([{ ...BACKEND, unusedSince: null }]);
   }, 10_000);
-  expect(recorded()).toEqual({ featureLevel: 8, containers });
+  expect(recorded()).toEqual({ containers });
 });
 
-test('beside hosts of feature level 7, a replica is announced as an ordinary container', async () => {
-  const own = { containers: [{ ...API, service: 'backend' }], ownedNames: [] };
-  const { announcer, recorded, replica } = announce(own, 7, [BACKEND]);
-  await vi.waitFor(() => {
-    expect([recorded(), announcer.isWithholding]).toEqual([{ featureLevel: 7, containers: [API] }, true]);
-  }, 10_000);
-  expect(replica.state.serviceAddresses).toEqual([]);
+test('an alias with a dot is announced', async () => {
+  const aliased = { ...DB, aliases: ['db.example.org'] };
+  const { recorded } = announce({ containers: [aliased], ownedNames: [] });
+  await vi.waitFor(() => expect(recorded()).toEqual({ containers: [aliased] }), 10_000);
 });
-
-test.each([7, 8])(
-  'an alias with a dot is announced only at feature level 8; hosts support %i',
-  async (featureLevel) => {
-    const aliased = { ...DB, aliases: ['db.example.org'] };
-    const { announcer, recorded } = announce({ containers: [aliased], ownedNames: [] }, featureLevel);
-    await vi.waitFor(() => {
-      expect(recorded()).toEqual({ featureLevel, containers: [featureLevel === 8 ? aliased : DB] });
-      expect(announcer.isWithholding).toBe(featureLevel === 7);
-    }, 10_000);
-  },
-);
 
 test('a crash loop writes no entries after its first restart, and its end is announced without an event', async () => {
   vi.useFakeTimers();
   onTestFinished(() => void vi.useRealTimers());
-  const { change, recorded, replica } = announce({ containers: [DB], ownedNames: [] }, 7);
+  const { change, recorded, replica } = announce({ containers: [DB], ownedNames: [] });
   const restart = async (): Promise<void> => {
     for (const containers of [[], [DB]]) {
       change(containers);
@@ -154,7 +119,7 @@ test('a crash loop writes no entries after its first restart, and its end is ann
 async function holding() {
   vi.useFakeTimers();
   onTestFinished(() => void vi.useRealTimers());
-  const host = announce({ containers: [DB], ownedNames: [] }, 7);
+  const host = announce({ containers: [DB], ownedNames: [] });
   for (const containers of [[], [DB], []]) {
     host.change(containers);
     await vi.advanceTimersByTimeAsync(1_000);

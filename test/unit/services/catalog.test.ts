@@ -18,9 +18,7 @@ function withFarContainer(level = 8) {
 const { state } = withFarContainer().log;
 const listed = ({ hosts }: Catalog) => visibleContainers(hosts).containers.map(({ name }) => name);
 const reported = (catalog: Catalog, progress = {}) =>
-  LABEL_ANNOUNCEMENT.problems(catalog, { error: null, isWithholding: false, ...progress }).map(
-    ({ text }) => text,
-  );
+  LABEL_ANNOUNCEMENT.problems(catalog, { error: null, ...progress }).map(({ text }) => text);
 
 describe('the catalog', () => {
   test('stays the same object without a change, and so does an unchanged host', () => {
@@ -126,10 +124,10 @@ describe('status', () => {
     },
   );
 
-  test('reports a failed announcement, and a sidecar that waits for older hosts', () => {
-    expect(
-      reported(catalogOf(state, [NEAR, SIDECAR]), { error: new Error('No luck.'), isWithholding: true }),
-    ).toEqual([expect.stringMatching(/discover app: .*older version/), expect.stringContaining('No luck.')]);
+  test('reports a failed announcement', () => {
+    expect(reported(catalogOf(state, [NEAR, SIDECAR]), { error: new Error('No luck.') })).toEqual([
+      expect.stringContaining('No luck.'),
+    ]);
   });
 });
 
@@ -142,20 +140,10 @@ describe('the announcement of labels', () => {
 
   test('holds only the container that has changed', () => {
     const { log, apply } = withFarContainer(9);
-    for (const proposal of plan(many, log.state).proposals) apply(proposal);
-    expect(plan(many, log.state).proposals).toEqual([]);
-    expect(plan([...many.slice(1), NEAR], log.state).proposals).toMatchObject([
+    for (const proposal of plan(many, log.state)) apply(proposal);
+    expect(plan(many, log.state)).toEqual([]);
+    expect(plan([...many.slice(1), NEAR], log.state)).toMatchObject([
       { groups: [{ containers: [{ name: 'near' }] }], gone: [{ id: idOf('c0') }] },
     ]);
-  });
-
-  test('needs feature level 9 only for a large list or a sidecar, and tells older hosts the rest', () => {
-    const proposals = [{ kind: 'set-labels', groups: [{ containers: [{ name: 'near' }] }] }];
-    expect(plan([NEAR])).toMatchObject({ proposals, withheld: null });
-    expect(plan([NEAR, SIDECAR])).toMatchObject({ proposals, withheld: { kind: 'change-labels' } });
-    expect(plan(many)).toMatchObject({
-      proposals: [{ kind: 'set-labels' }],
-      withheld: { kind: 'change-labels' },
-    });
   });
 });

@@ -76,7 +76,12 @@ test('a dead host has no second fault for what was wrong with it before, but a l
 
 function diverged(hosts: string, ...more: readonly string[]): Problem {
   const text = [`${hosts} have committed different changes, as after a snapshot.`, ...more].join(' ');
-  return Object({ code: 'history-diverged', severity: 'error', text, fix: 'Choose one.' });
+  const traits = {
+    hosts: hosts.split(' and ').sort(),
+    isCompared: text.includes('Recovering on'),
+    isHalted: text.includes('applies no more changes'),
+  };
+  return Object({ code: 'history-diverged', severity: 'error', text, fix: 'Choose one.', traits });
 }
 
 test('a divergence is one fault of both hosts, with the best account and with what each says of itself', () => {

@@ -15,10 +15,10 @@ import type { HostNetwork } from '../../network/host-network.ts';
 import { type Querier, queryHost } from '../queries/query-host.ts';
 import type { BondRecords } from './bond-records.ts';
 
-/** The pauses before a peer that is off, or runs an older version, is told again. */
+/** The pauses before a peer that is off is told again. */
 const RETRY_MS_MIN = 500;
 const RETRY_MS_MAX = 15_000;
-/** The interval at which a peer that has the MACs is told again, because a downgrade makes it forget them. */
+/** The interval at which a peer that has the MACs is told again, because a restore makes it forget them. */
 const REPEAT_MS = 600_000;
 const TOLD_AT_ONCE = 8;
 

@@ -1,6 +1,6 @@
 /**
  * Keeps the MACs that each host has announced for its load-balancing bonds, in cluster.json, so that they are known
- * after a reboot, even if that host's agent is down. They are not in the Raft log, because older members could not read
+ * after a reboot, even if that host's agent is down. They are not in the Raft log, because 1.3.0 could not read
  * them there.
  *
  * An announcement only names a host, because a voter may have forwarded it and its sender is unknown. The MACs are

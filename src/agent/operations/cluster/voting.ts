@@ -80,6 +80,8 @@ export interface LearnerComparisons {
   readonly diverged: readonly ReplicaId[];
   /** The connected learners whose comparison gave no verdict. One that is still catching up is among them. */
   readonly undecided: readonly ReplicaId[];
+  /** The learners whose version is too old to run beside this one. */
+  readonly tooOld: readonly ReplicaId[];
 }
 
 /**
@@ -91,7 +93,7 @@ export async function compareLearners(
   state: ClusterState,
   target: Member,
 ): Promise<LearnerComparisons> {
-  if (!replica.isVoter()) return { diverged: [], undecided: [] };
+  if (!replica.isVoter()) return { diverged: [], undecided: [], tooOld: [] };
   const { trust, raft } = replica;
   const checked = learnersToCheck(replica, state, target);
   const verdicts = await Promise.all(checked.map((learner) => trust.compareWith(learner)));
@@ -99,6 +101,7 @@ export async function compareLearners(
   return {
     diverged: raft.configuration.learners.filter((id) => found.includes(id) || trust.reportsDivergence(id)),
     undecided: checked.filter((_, at) => verdicts[at] === 'undecided'),
+    tooOld: checked.filter((_, at) => verdicts[at] === 'too-old'),
   };
 }
 

@@ -227,10 +227,7 @@ async function applyOptions(
   return detailsOf(operation, state, network, hosts);
 }
 
-/**
- * The options for the Raft command. Unchanged options are left out, so that a default value does not make the command
- * require a higher feature level.
- */
+/** The options for the Raft command. Unchanged options are left out, so that an update can tell whether it changes anything. */
 function optionsOf(
   state: ClusterState,
   { hostAccess, shareLabels }: Omit<Params<'networkUpdate'>, 'network'>,

@@ -18,10 +18,7 @@ import { unmatchedOnNetwork } from '../../../services/catalog/unmatched-entries.
 import { isSameValue } from './differences.ts';
 import { egressNotices, withProjectList } from './egress.ts';
 
-/**
- * The restrictions in `wanted` that differ from the current ones. Unchanged ones are left out, so that passing a
- * default value does not raise the cluster's feature level.
- */
+/** The restrictions in `wanted` that differ from the current ones. */
 export function changedRestrictions(wanted: Restrictions, before: Restrictions = {}): Restrictions {
   const present = new Map(Object.entries({ ...NO_RESTRICTIONS, ...restrictionsOf(before) }));
   const given = Object.entries(restrictionsOf(wanted));

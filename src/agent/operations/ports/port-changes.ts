@@ -124,10 +124,7 @@ function portsToCheck(
   return ports.filter((port) => !unchanged.some((old) => isSameRange(old, port))).map(rangeOf);
 }
 
-/**
- * Throws TsflannelError if a host cannot be an entry or target host for these ports. A host whose agent is too old for
- * the query passes here, and is left to the check of the cluster's feature level.
- */
+/** Throws TsflannelError if a host cannot be an entry or target host for these ports. */
 async function checkHost(
   { agent, signal }: Operation,
   { nodeId, name }: Member,
@@ -137,7 +134,7 @@ async function checkHost(
   const query = { method: 'port-check', ports, isTarget: isTarget(hosts, nodeId) } as const;
   const { response, failure } = await queryHost(agent.cluster, nodeId, query, signal);
   const mayLosePorts = ports.length > 0 && hosts.on !== 'all';
-  if (failure !== null && failure !== 'old' && mayLosePorts)
+  if (failure !== null && mayLosePorts)
     throw TsflannelError.of(
       'port-unchecked',
       EXIT.failed,

@@ -65,7 +65,7 @@ export const HOST_QUERIES = {
     response: hostView,
     timeoutMs: 5_000,
     // `way` is the path by which packets come in, with `vxlan` for any tunnel. `PacketQuery` explains `port` and
-    // `seenAt`. Older agents ignore these two fields, and the sender can tell that from the response.
+    // `seenAt`.
     request: {
       version: oneOf(1),
       src: address,
@@ -77,7 +77,7 @@ export const HOST_QUERIES = {
   },
   /**
    * The status of the host that runs the replica `of`. Learners get a reduced status. `withoutVoting` leaves out the
-   * parts that take a query to every voter; older agents ignore the flag.
+   * parts that take a query to every voter.
    */
   status: {
     allowed: 'member',
@@ -151,10 +151,7 @@ export const HOST_QUERIES = {
     response: openObject({
       runtime: oneOf('Docker', 'Podman'),
       faults: list(portFault, FORWARDED_PORTS_MAX),
-      /**
-       * The faults with the cause `other-protocol`. They have their own field, because agents up to 0.6.0 would
-       * reject a `faults` list that contains this cause.
-       */
+      /** The faults with the cause `other-protocol`, which 1.3.0 sends and expects in this field. */
       protocolFaults: optional(list(portFault, FORWARDED_PORTS_MAX)),
     }),
     timeoutMs: 2_000,
@@ -170,7 +167,7 @@ export const HOST_QUERIES = {
   /**
    * The state of the host's forwarded ports, once it has applied the log up to `index`. A host that accepts the forwarded
    * traffic also tests the TCP port `connectTo`. If `at` is given and the host lacks that address, it neither waits nor
-   * tests. Agents up to 0.5.0 ignore `at`, and leave out `hasAddress`.
+   * tests.
    */
   ports: {
     allowed: 'member',

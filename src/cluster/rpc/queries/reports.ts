@@ -53,10 +53,7 @@ export const containerReport = openObject({
   version: name,
   /** The host's containers; null if the request named this `version`, which means that the requester has them. */
   containers: nullable(list(hostContainer, CONTAINERS_MAX)),
-  /**
-   * The removed containers, sent with `containers`. They have a list of their own, because older versions
-   * would show them as present.
-   */
+  /** The removed containers, sent with `containers`. */
   removed: optional(list(hostContainer, REMOVED_MAX)),
   /** False if the container runtime cannot be read. An empty list then does not mean that there are no containers. */
   isKnown: boolean,

@@ -45,13 +45,12 @@ const namedContainer = object({
   aliases: optional(notEmpty(list(text(DOTTED), NAMES_PER_CONTAINER_MAX))),
   /** The container's addresses in order. The first identifies the container on its host. */
   addresses: notEmpty(list(ip, ADDRESSES_MAX)),
-  /** The container's Compose project, or null. Left out below feature level 7. */
+  /** The container's Compose project, or null. Stored logs below feature level 7 lack it. */
   project: optional(nullable(text(LABEL))),
   /** The id of the named network. Left out on the shared network. */
   network: optional(networkId),
   /**
-   * False while the container is paused, starting or unhealthy, or is a replica that is stopping. Left out otherwise,
-   * and always left out below feature level 7.
+   * False while the container is paused, starting or unhealthy, or is a replica that is stopping. Left out otherwise.
    */
   healthy: optional(boolean),
   /** The service of which the container is a replica, on a named network. Needs feature level 8. */

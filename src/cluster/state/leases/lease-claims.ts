@@ -1,7 +1,7 @@
 /**
  * Finds what a command would take from another host's lease: a VXLAN MAC, or the address of a host that is not a member.
- * The leader checks this, and not the state machine: older members would apply a command that newer ones refuse, and
- * their states would diverge. Pure.
+ * The leader checks this, and not the state machine: stored logs have such commands, and must replay to the same
+ * state. Pure.
  */
 
 import { groupBy } from '../../../lib/collections/group-by.ts';
@@ -122,8 +122,8 @@ function holderName({ members }: Pick<ClusterState, 'members'>, lease: Lease): s
 }
 
 /**
- * The MACs that several hosts share, each with those hosts' leases. Such leases were imported from flannel, or accepted
- * by a leader of an older version.
+ * The MACs that several hosts share, each with those hosts' leases. Such leases were imported from flannel, or come
+ * from the log of a release up to 0.9.0.
  */
 const leasesSharingMacs = cached(
   (leases: ClusterState['leases']): readonly (readonly [Mac, readonly Lease[]])[] =>

@@ -2,9 +2,8 @@
  * Takes an address from a member that no longer has it, so that another member can announce it. Pure.
  *
  * No two members may have the same address, and a member that is switched off cannot release its own. So the leader
- * replaces that address with a placeholder, until the member announces its new one. This uses only commands of
- * version 1: a new command would need a higher feature level, which rises only while every member responds. The
- * placeholders are in ranges that lead to no other machine, so older agents deliver nothing to them either.
+ * replaces that address with a placeholder, until the member announces its new one. The placeholders are in
+ * ranges that lead to no other machine.
  */
 import { type Cidr, cidrBase, cidrContains, toCidr } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, ipAdd, ipFamily } from '../../../lib/net/ip.ts';

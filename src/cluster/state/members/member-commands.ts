@@ -8,7 +8,7 @@ import {
 } from '../../../config/limits.ts';
 import { EXIT, type UserError, userError } from '../../../lib/errors.ts';
 import { type Cidr, cidrContains } from '../../../lib/net/cidr.ts';
-import type { CommandOf, CommandResult } from '../command.ts';
+import { BASE_LEVEL, type CommandOf, type CommandResult } from '../command.ts';
 import { applyDifference, exceedsLimits, type NamedContainer, withHost } from '../containers/names.ts';
 import { beginHistory } from '../history.ts';
 import { flannelHostsError, leasesOf } from '../leases/flannel-host.ts';
@@ -119,7 +119,8 @@ export function newEpoch(
     tokens: new Map([[token.id, tokenOf(token, state.time)]]),
     answers: [],
     expired: [],
-    awaited: state.featureLevel >= 11 ? awaited : [],
+    awaited,
+    featureLevel: Math.max(state.featureLevel, BASE_LEVEL),
     // The other hosts report their container names when they have joined.
     names: withHost(new Map(), member.nodeId, state.names.get(member.nodeId) ?? []),
     services: withHost(new Map(), member.nodeId, state.services.get(member.nodeId) ?? []),

@@ -4,7 +4,7 @@
  * A host votes if `--peers` named it, it joined with `--voter`, or it was promoted. If `--peers` named nobody, the
  * first three hosts vote. A host that joined with `--learner` or was demoted never votes; any other learner may take
  * the place of a voter that is lost. None of this applies to a host that the voters cannot connect to,
- * or whose state differs from theirs.
+ * whose state differs from theirs, or whose version is too old.
  */
 
 import {
@@ -16,6 +16,7 @@ import {
   type ReplicaId,
 } from '../../../../raft/index.ts';
 import { openPort } from '../../../api/problems/closed-ports.ts';
+import { OLDEST_SUPPORTED } from '../../../api/versions.ts';
 import { EXIT, shortList, type UserError, userError } from '../../../lib/errors.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import type { ClusterState } from '../state.ts';
@@ -112,11 +113,15 @@ interface RoleChange {
   readonly blocked: ReadonlyMap<ReplicaId, readonly string[]>;
   /** The learners whose cluster state differs from this host's. */
   readonly diverged: readonly ReplicaId[];
+  /** The learners whose version is too old to run beside this one. */
+  readonly tooOld: readonly ReplicaId[];
 }
 
 /** Predicts what `member promote` or `member demote` leads to, so that the user is told at once. */
 export function roleProspect(change: RoleChange): RoleProspect {
-  const { state, voters, target, wantsVoter, blocked, diverged } = change;
+  const { state, voters, target, wantsVoter, blocked, diverged, tooOld } = change;
+  if (wantsVoter && tooOld.includes(target.replicaId))
+    return { kind: 'refused', refusal: versionTooOld(target) };
   if (wantsVoter && diverged.includes(target.replicaId))
     return { kind: 'refused', refusal: stateDiffers(target) };
   if (wouldHappen(change)) return { kind: 'soon' };
@@ -150,7 +155,7 @@ const PAIR = 2;
  * True if the member would get the role, assuming that all present hosts are healthy. Simulates the leader's
  * configuration changes until none is left.
  */
-function wouldHappen({ state, voters, target, wantsVoter, blocked, diverged }: RoleChange): boolean {
+function wouldHappen({ state, voters, target, wantsVoter, blocked, diverged, tooOld }: RoleChange): boolean {
   const members = [...state.members.values()].map((one) =>
     one.nodeId === target.nodeId ? { ...one, wantsVoter } : one,
   );
@@ -164,7 +169,7 @@ function wouldHappen({ state, voters, target, wantsVoter, blocked, diverged }: R
       peers: state.peers,
       current: { ...current, outgoing: [] },
       health,
-      blocked: new Set([...blocked.keys(), ...diverged]),
+      blocked: new Set([...blocked.keys(), ...diverged, ...tooOld]),
     });
     if (next === null) return current.voters.includes(target.replicaId) === wantsVoter;
     current = next;
@@ -172,14 +177,15 @@ function wouldHappen({ state, voters, target, wantsVoter, blocked, diverged }: R
 }
 
 /** Further sentences that name the learners which cannot be promoted; empty if there are none. */
-function blockedText({ state, blocked, diverged }: RoleChange): string {
+function blockedText({ state, blocked, diverged, tooOld }: RoleChange): string {
   const namesOf = (ids: readonly ReplicaId[]): readonly string[] =>
     [...state.members.values()].filter((one) => ids.includes(one.replicaId)).map(({ name }) => name);
   const closed = namesOf([...blocked.keys()]);
   const differing = namesOf(diverged);
   return (
     (closed.length === 0 ? '' : ` The voters cannot connect to ${shortList(closed)}.`) +
-    (differing.length === 0 ? '' : ` The cluster state differs on ${shortList(differing)}.`)
+    (differing.length === 0 ? '' : ` The cluster state differs on ${shortList(differing)}.`) +
+    (tooOld.length === 0 ? '' : ` The version is too old on ${shortList(namesOf(tooOld))}.`)
   );
 }
 
@@ -223,6 +229,15 @@ function stateDiffers({ name }: Member): UserError {
     EXIT.failed,
     `Host ${name} cannot become a voter, because its cluster state differs from this host's.`,
     `Follow "tsflannel status" on ${name}, and promote it once it has rejoined.`,
+  );
+}
+
+function versionTooOld({ name }: Member): UserError {
+  return userError(
+    'version-too-old',
+    EXIT.refused,
+    `Host ${name} cannot become a voter, because its version of tsflannel is older than ${OLDEST_SUPPORTED}.`,
+    `Upgrade tsflannel on ${name}, then run the command again.`,
   );
 }
 

@@ -31,7 +31,7 @@ export interface HostEvidence {
 
 /** How long a host that has returned still counts as lost, unless its current container list arrives. */
 const RETURN_MS = {
-  /** The agent has responded, so its list should arrive, unless its version is too old to send lists. */
+  /** The agent has responded, so its list should arrive. */
   agentRuns: 30_000,
   /** The agent was running when the host was lost. A busy agent takes seconds to reconnect. */
   agentRan: 10_000,

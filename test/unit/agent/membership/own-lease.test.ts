@@ -19,6 +19,7 @@ function join(replicaId: number, first: ClusterState) {
   const { onChange, notify } = changeEvents();
   const replica = {
     id: replicaId,
+    identity: { nodeId: node(2) },
     state: first,
     onChange,
     sessions: { isHeld: false },
@@ -55,7 +56,7 @@ function removeHost(log: ReturnType<typeof cluster>): ClusterState {
 }
 
 it('a joining host waits for the member record of this join, and ignores earlier ones', async () => {
-  const log = cluster(2);
+  const log = cluster(2, { featureLevel: 11 });
   const { taken, show, propose } = join(3, log.state);
   show(removeHost(log));
   await new Promise(setImmediate);
@@ -70,7 +71,7 @@ it('a joining host waits for the member record of this join, and ignores earlier
 });
 
 it('a host that is removed during its join reports the removal', async () => {
-  const log = cluster(2);
+  const log = cluster(2, { featureLevel: 11 });
   const { taken, show } = join(2, log.state);
   show(removeHost(log));
   await expect(taken).rejects.toMatchObject({ refusal: { code: 'not-a-member' } });

@@ -92,13 +92,6 @@ describe('restrictions', () => {
   ])('%s is a usage error', async (option) =>
     expect(await host.refusal(`network update shop ${option}`)).toMatchObject({ code: 'usage' }),
   );
-
-  test('an older agent that ignores the policy makes the command fail', async () => {
-    await host.agent({ networkUpdate: details });
-    expect(await host.refusal('network update shop --policy enforce')).toMatchObject({
-      code: 'feature-level',
-    });
-  });
 });
 
 test('network ls shows restrictions and removals in progress, and -q only the ids of active networks', async () => {
@@ -148,12 +141,6 @@ describe('--host-access', () => {
       expect(await host.refusal(`network update ${words}`)).toMatchObject({ exitCode: 2 });
     },
   );
-
-  test('create fails if an older agent has ignored the option', async () => {
-    await host.agent({ networkCreate: () => details({ network: 'shop' }) });
-    for (const option of ['--host-access', '--share-labels traefik'])
-      expect((await host.refusal(`network create shop ${option}`)).text).toContain('agent is older');
-  });
 });
 
 describe('--share-labels', () => {

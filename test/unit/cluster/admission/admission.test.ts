@@ -5,7 +5,6 @@ import { toReplicaId } from '../../../../raft/core/types.ts';
 import type { Caller, ReplicaId } from '../../../../raft/index.ts';
 import { type AdmittingReplica, answerSigned } from '../../../../src/cluster/admission/admission.ts';
 import { createIdentity } from '../../../../src/cluster/certificates/identity.ts';
-import { checkedBytes } from '../../../../src/cluster/leader/leader.ts';
 import { proveIdentity } from '../../../../src/cluster/rpc/join-proofs.ts';
 import type { AnswerOf, RequestOf, SignedRequest } from '../../../../src/cluster/rpc/rpc.ts';
 import type { Proposal } from '../../../../src/cluster/state/command.ts';
@@ -102,7 +101,7 @@ describe('a join', () => {
     address,
     port: 6473,
     role: null,
-    featureLevel: 5,
+    featureLevel: 11,
   };
 
   it('is written to the log if valid, even when it is a retry that has used up the token', async () => {
@@ -163,16 +162,6 @@ describe('a join', () => {
     expect(await ask(copy, { state: removed, from, exitCode: 7 })).toBe('key-in-use');
   });
 
-  it('from behind NAT is rejected as before while an older member keeps the feature level down', async () => {
-    const behindNat = { ...join, localAddress: toIp('192.168.1.50'), behindNat: true as const };
-    const propose = async (proposal: Proposal): Promise<never> => {
-      checkedBytes({ ...proposal, time: before.time }, before);
-      throw new Error('the command has reached the log');
-    };
-    const leadership = { raisingTo: null, propose };
-    expect(await ask(behindNat, { state: before, leadership })).toBe('other-address');
-  });
-
   it.each<[string, Partial<RequestOf<'join'>>, Partial<Setup>]>([
     ['token-unknown', { tokenId: 't9' }, {}],
     ['wrong-secret', { secret: 'guess' }, {}],
@@ -183,7 +172,7 @@ describe('a join', () => {
     ['no-proof', { publicKey: otherKey }, {}],
     ['no-proof', { publicKey: 'bm90IGEga2V5' }, {}],
     ['no-proof', {}, { from: otherSession }],
-    ['version-too-old', { featureLevel: 4 }, {}],
+    ['version-too-old', { featureLevel: 10 }, {}],
     ['other-address', {}, { from: { ...caller, remoteAddress: '10.0.0.13' } }],
   ])('is rejected as %s (%#)', async (code, change, setup) => {
     expect(await ask({ ...join, ...change }, { state: before, ...setup })).toBe(code);

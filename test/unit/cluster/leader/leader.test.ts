@@ -223,7 +223,9 @@ function leading({
           const isResponding = connected.includes(index + 1) || index === 0;
           const isOutdated = known !== null && known < level;
           const isFit = known !== null && !isOutdated && (isResponding || trustsRecords);
-          return isFit ? [] : [{ name: `host-${index + 1}`, isOutdated, isResponding }];
+          return isFit
+            ? []
+            : [{ replicaId: toReplicaId(index + 1), name: `host-${index + 1}`, isOutdated, isResponding }];
         }),
     },
   };

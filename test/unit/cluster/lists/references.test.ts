@@ -82,12 +82,6 @@ test('a page that refers to an unknown replica is fetched again without referenc
   expect([...offers.keys()]).toEqual([node(2), node(3)]);
 });
 
-test('a standby counts as a full poll if the voter ignores it, as 0.8.0 does', async () => {
-  const current = await firstOffers(true, (request) => feedOf(1).page(request));
-  const older = await firstOffers(true, () => feedOf(1).page(FIRST));
-  expect([current.isStandby, older.isStandby]).toEqual([true, false]);
-});
-
 test.each([
   ['2 run 9007199254740991', true],
   ['2  0', true],

@@ -35,8 +35,9 @@ test('a new epoch has one member with a new replica id, and retires all other re
 test('a new epoch keeps all leases, reservations and configuration', () => {
   const before = oldEpoch().state;
   const { state } = newEpoch(before, start);
-  const { epoch, nextReplicaId, members, tokens, answers, ca } = state;
-  expect(state).toEqual({ ...before, epoch, nextReplicaId, members, tokens, answers, ca });
+  const { epoch, nextReplicaId, members, tokens, answers, awaited, ca } = state;
+  const changed = { epoch, nextReplicaId, members, tokens, answers, awaited, ca };
+  expect(state).toEqual({ ...before, ...changed, featureLevel: 11 });
   expect(state.leases.size).toBe(3);
 });
 

@@ -75,12 +75,4 @@ describe('the clock of a follower', () => {
     const { clock } = clockOf(reading('measured', 200), 2, { 2: reading('estimated', 90_000) });
     expect([await clock.synchronize(signal), clock.reading.time]).toEqual([false, 200]);
   });
-
-  it('learns the time from a leader on an older version by renewing its lease once', async () => {
-    const { clock, replica } = clockOf(reading('minimum', 0), 2, { 2: OLD_VERSION });
-    expect(await clock.synchronize(signal)).toBe(true);
-    expect(clock.reading).toEqual({ time: STAMP, basis: 'measured' });
-    const { index } = replica.state;
-    expect([await clock.synchronize(signal), replica.state.index]).toEqual([true, index]);
-  });
 });

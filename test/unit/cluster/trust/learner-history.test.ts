@@ -1,7 +1,7 @@
 /** A voter's comparison with a learner that it may promote. */
 import { expect, test, vi } from 'vitest';
 import { type RaftSummary, toReplicaId } from '../../../../raft/index.ts';
-import type { RpcAnswer } from '../../../../src/cluster/rpc/rpc.ts';
+import type { RpcAnswer, RpcRequest } from '../../../../src/cluster/rpc/rpc.ts';
 import { toClusterTime } from '../../../../src/cluster/state/leases/lease.ts';
 import type { ClusterState } from '../../../../src/cluster/state/state.ts';
 import { positionOf } from '../../../../src/cluster/trust/history-comparison.ts';
@@ -22,8 +22,12 @@ function refusal(code: string): RpcAnswer {
   return { kind: 'refused', refusal: { code, exitCode: EXIT.failed, text: 'Refused.', fix: 'Wait.' } };
 }
 
+function runs(version: string): RpcAnswer {
+  return { kind: 'host-view', view: { version } };
+}
+
 /** A leader that applies three commands during each request. `respond` gets the state after the first. */
-function busyLeader(respond: (lagging: ClusterState) => RpcAnswer | undefined) {
+function busyLeader(respond: (lagging: ClusterState) => RpcAnswer | undefined, version = runs('1.3.0')) {
   const log = cluster(3);
   const { onChange, notify, listeners } = changeEvents();
   const write = (): ClusterState => {
@@ -40,7 +44,8 @@ function busyLeader(respond: (lagging: ClusterState) => RpcAnswer | undefined) {
     get raft() {
       return raftAt(log.state, 'leader');
     },
-    ask: async () => {
+    ask: async (_: unknown, { method }: RpcRequest) => {
+      if (method === 'version') return version;
       const lagging = write();
       write();
       write();
@@ -63,7 +68,11 @@ test('a learner that is still starting is asked again', async () => {
   expect(respond).toHaveBeenCalledTimes(2);
 });
 
-test('only a learner that does not know the request is exempt', async () => {
-  expect(await busyLeader(() => refusal('not-understood')).verdict).toBe('too-old');
-  expect(await busyLeader(() => refusal('not-a-member')).verdict).toBe('undecided');
+test('a learner with the same state is too old if it runs 1.2.0, or does not know the query for its version', async () => {
+  expect(await busyLeader(responseAt, runs('1.2.0')).verdict).toBe('too-old');
+  expect(await busyLeader(responseAt, refusal('not-understood')).verdict).toBe('too-old');
+});
+
+test('a learner that does not tell its version gets no verdict', async () => {
+  expect(await busyLeader(responseAt, { kind: 'uncertain' }).verdict).toBe('undecided');
 });

@@ -139,10 +139,10 @@ test('a learner that claims another history is passed over, whatever a compariso
   expect(await after(0)).toEqual([1, 2, 4]);
 });
 
-test('a learner that is too old to compare is promoted', async () => {
+test('a learner that is too old is passed over', async () => {
   const { after, verdicts } = leader(4, [1, 2], []);
   verdicts.set(3, 'too-old');
-  expect(await after(0)).toEqual([1, 2, 3]);
+  expect(await after(0)).toEqual([1, 2, 4]);
 });
 
 test('a vacancy waits for the only learner, which is compared ever less often until it agrees', async () => {

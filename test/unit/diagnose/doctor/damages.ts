@@ -408,8 +408,7 @@ export const damages: Readonly<Record<string, readonly Damage[]>> = {
   ],
   D21: [
     ['version-skew', 'The running agent has version 1.0.0', { ...healthy, version: '1.1.0' }],
-    ['older-hosts', 'tsflannel on host-2 is older than on other hosts', withContact({ featureLevel: 2 })],
-    ['older-hosts', 'tsflannel on this host is older', withContact({ featureLevel: 99 })],
+    reported('older-hosts'),
   ],
   D22: [reported('peer-down')],
   D23: [

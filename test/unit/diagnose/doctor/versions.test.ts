@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { type CheckResult, examine } from '../../../../src/diagnose/doctor/checks.ts';
 import { healthy, running } from '../../../support/samples/doctor.ts';
 
-/** The check of versions on the first of these hosts, which all have the same feature level. */
+/** The check of versions on the first of these hosts. */
 function checkOf(...all: readonly (string | null)[]): CheckResult | undefined {
   const versions = all.map((version, at) => ({
     id: at === 0 ? running.status.node.id : `id-${at}`,
@@ -13,8 +13,8 @@ function checkOf(...all: readonly (string | null)[]): CheckResult | undefined {
 }
 
 test.each([
-  [['0.10.0', '0.9.0', '0.10.0'], 'host-2'],
-  [['1.0.0', '1.0.1', '0.10.0'], 'this host, host-3'],
+  [['2.10.0', '2.9.0', '2.10.0'], 'host-2'],
+  [['2.0.0', '2.0.1', '1.3.0'], 'this host, host-3'],
 ])('among %j, doctor reports %s as older', (versions, names) => {
   expect(checkOf(...versions)?.findings).toMatchObject([
     { code: 'older-hosts', text: expect.stringContaining(` on ${names} is older`) },

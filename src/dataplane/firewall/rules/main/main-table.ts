@@ -268,7 +268,7 @@ function inputChain(context: Context, needs: TableNeeds, bridged: Exemption): re
 /**
  * Labels each probe with the path that it arrived on, so that the kernel's reply takes the same path. The label is
  * the type of service in IPv4, and a packet mark in IPv6. An IPv4 probe usually arrives with the right type of
- * service already, but a switch may have changed it, and version 0.2.0 sets none.
+ * service already, but a switch may have changed it.
  */
 function probeRules({ config, family, ip, f, uplinks }: Context, needs: TableNeeds): readonly string[] {
   if (!config.hasProbes || (f === 4 && needs.forbidsRewriting)) return [];

@@ -8,7 +8,6 @@ import { becomes } from '../../../../support/eventually.ts';
 import {
   type Overrides,
   operationOn,
-  outdated,
   overriding,
   respondWith,
   unreachable,
@@ -44,8 +43,7 @@ function withNasLost(): NonNullable<Overrides['extras']> {
   return servicesWith({ catalog: overriding(catalog, { hosts }) });
 }
 
-test('resuming a host that is not drained does not raise the feature level', async () => {
-  const { featureLevel } = localState(operationOn(vps).replica);
+test('resuming a host that is not drained changes nothing', async () => {
   expect(await vps.json('member resume')).toEqual({
     node: { id: expect.any(String), name: 'vps' },
     drained: false,
@@ -55,7 +53,6 @@ test('resuming a host that is not drained does not raise the feature level', asy
     neededForQuorum: false,
     changed: false,
   });
-  expect(localState(operationOn(vps).replica).featureLevel).toBe(featureLevel);
 });
 
 describe('a host with containers', () => {
@@ -138,11 +135,6 @@ describe('the confirmation', () => {
     });
     const operation = operationOn(vps, { signal: timeout.signal });
     expect((await setDrained(operation, 'nas', true)).unconfirmed).toMatchObject([{ name: 'nas' }]);
-  });
-
-  test('is not expected of an outdated host', async () => {
-    using _ = respondWith(nas, 'catalog-applied', outdated);
-    expect(await drain(vps, 'nas')).toMatchObject({ unconfirmed: [] });
   });
 
   test('is missing from a lost host, unless that is drained', async () => {

@@ -5,14 +5,14 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { localState } from '../../../../../src/agent/cluster/local-state.ts';
 import { inAnotherCluster } from '../../../../../src/agent/membership/membership-state.ts';
-import { createToken, joinCommand } from '../../../../../src/agent/operations/cluster/tokens.ts';
+import { joinCommand } from '../../../../../src/agent/operations/cluster/tokens.ts';
 import { adviseMember } from '../../../../../src/cli/start/already-member.ts';
 import { succeedCa } from '../../../../../src/cluster/certificates/certificate-authority.ts';
 import type { Member } from '../../../../../src/cluster/state/members/member.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { becomes } from '../../../../support/eventually.ts';
 import { errorOf } from '../../../../support/expect-errors.ts';
-import { operationOn, overriding } from '../../../../support/in-process/agents.ts';
+import { operationOn } from '../../../../support/in-process/agents.ts';
 import { type TestCluster, testCluster, useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { HOUR_MS, member } from '../../../../support/samples/cluster-state.ts';
@@ -86,25 +86,6 @@ test('each join uses a token once, and a used-up token admits no host', async ()
     exitCode: 6,
     text: expect.stringContaining('usage limit'),
   });
-});
-
-test('a binding token names the outdated hosts that vote or may vote', async () => {
-  const { replica } = operationOn(vps);
-  const all = [
-    member(1, { name: 'demoted-voter', wantsVoter: false }),
-    member(2, { name: 'candidate', wantsVoter: true }),
-    member(3, { name: 'learner', wantsVoter: false }),
-    member(4, { name: 'upgraded', wantsVoter: true }),
-  ];
-  const older = all.slice(0, 3).map(({ name }) => ({ name, isOutdated: true, isResponding: true }));
-  const state = { ...localState(replica), members: new Map(all.map((each) => [each.nodeId, each])) };
-  const levels = overriding(replica.levels, { obstacles: async (_, trusts) => (trusts ? older : []) });
-  const operation = operationOn(vps, { replica: { state, levels } });
-  const terms = { role: 'learner', ttlMs: HOUR_MS, uses: null } as const;
-  expect(await createToken(operation, { ...terms, binding: true })).toMatchObject({
-    olderVoters: ['demoted-voter', 'candidate'],
-  });
-  expect(await createToken(operation, terms)).not.toHaveProperty('olderVoters');
 });
 
 /** The join command of vps while the cluster has this record of it. */

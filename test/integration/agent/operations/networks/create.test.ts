@@ -40,11 +40,6 @@ test('a network gets a range that no host uses, and is in Docker on all hosts wh
   for (const { docker } of [vps, nas]) expect(docker.networks.map(({ Name }) => Name)).toContain('shop');
 });
 
-test('options with their default values do not raise the feature level', async () => {
-  await vps.text('network update shop --policy open --egress all --no-host-access --no-share-labels');
-  expect(localState(operationOn(vps).replica).featureLevel).toBe(7);
-});
-
 test.each([
   ['shop', errorWith('network-exists', 7, 'shop')],
   ['x --subnet 10.9.0.0/20', errorWith('network-range-in-use', 7, 'shop')],

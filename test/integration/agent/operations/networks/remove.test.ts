@@ -43,11 +43,6 @@ test.each([
     'its feature "named networks" has failed',
     () => ({ state: 'failed', reason: 'Any words.', featureFailed: true, containers: null }),
   ],
-  // The response of agents up to 1.2.0.
-  [
-    'its feature "named networks" has failed',
-    () => ({ state: 'failed', reason: 'The feature "named networks" has failed.', containers: null }),
-  ],
 ])('a host with unknown containers needs --yes: %s', async (cause, respond) => {
   using _ = respondWith(nas, 'network-state', respond);
   expect(await errorOf(remove())).toMatchObject({

@@ -140,11 +140,6 @@ describe('a host that cannot be checked', () => {
     failCheck('asked-too-often');
     expect((await vps.error('port add 700 --on nas --to vps')).code).toBe('port-unchecked');
   });
-
-  test('is left to the feature level if it does not know the query', async () => {
-    failCheck('not-understood');
-    expect(await vps.json('port add 700 --on nas --to vps')).toHaveLength(1);
-  });
 });
 
 test.each([

@@ -91,26 +91,6 @@ describe('the status of a host', () => {
   });
 });
 
-describe('the query of an older learner', () => {
-  test('for a status is passed on, but only by a voter and to a learner', async () => {
-    const query = { method: 'status', of: replicaOf(c).id } as const;
-    expect(await a.agent.cluster.respond(query)).toMatchObject({ node: { name: 'c' } });
-    await expect(b.agent.cluster.respond(query)).rejects.toMatchObject(failsWith('no-answer'));
-    await expect(b.agent.cluster.respond({ ...query, of: replicaOf(a).id })).rejects.toMatchObject(
-      failsWith('no-answer'),
-    );
-  });
-
-  test("for a trace is passed on to the holder of the address, and gets that host's error", async () => {
-    const query = viewQuery(addressOn(b, 2), addressOn(c, 2));
-    expect(await a.agent.cluster.respond(query)).toMatchObject({ host: 'c' });
-    plantResponse(a, 'host-view', errorResponse('asked-too-often'));
-    await expect(a.agent.cluster.respond(query)).rejects.toMatchObject(failsWith('asked-too-often'));
-    plantResponse(a, 'host-view', undefined);
-    await expect(a.agent.cluster.respond(query)).rejects.toMatchObject(failsWith('no-answer'));
-  });
-});
-
 describe('a host traces packets', () => {
   test('only between one of its containers and one of a peer', async () => {
     const [own, peer, third] = [addressOn(c, 2), addressOn(b, 2), addressOn(a, 2)];

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { programVersion } from '../../../../../src/lib/program/version.ts';
 import { becomes } from '../../../../support/eventually.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
-import { errorResponse, plantResponse, useSpiedCluster } from '../spied-cluster.ts';
+import { plantResponse, useSpiedCluster } from '../spied-cluster.ts';
 
 const CURRENT = programVersion();
 
@@ -27,11 +27,6 @@ test('a learner gets the versions of all hosts without their statuses', async ()
   expect(statusRequests).toEqual([]);
 });
 
-test('the version of a host that does not know the query comes from its status', async () => {
-  plantResponse(voter, 'version', errorResponse('not-understood'));
-  await becomes('the versions', () => versionsOn(voter), { learner: CURRENT, other: CURRENT });
-});
-
 test.each([undefined, { kind: 'host-view', view: { version: '1.0.0\n' } } as const])(
   'a host whose response is %j has no version',
   async (response) => {
@@ -46,7 +41,7 @@ test('status --all shows the versions while they differ, and still exits 0', asy
 
   plantResponse(voter, 'status', {
     kind: 'host-view',
-    view: { ...(await learner.status()), version: '0.9.0' },
+    view: { ...(await learner.status()), version: '1.3.9' },
   });
-  await becomes('status --all', table, /VERSION\nvoter .*\nlearner .* 0\.9\.0\n/);
+  await becomes('status --all', table, /VERSION\nvoter .*\nlearner .* 1\.3\.9\n/);
 });

@@ -196,12 +196,6 @@ describe('a container of another host', () => {
     await whyShows(a, db, { facts: { there: { kind } }, conclusion: { code: 'works' } });
   });
 
-  test('has an older host if that ignores the port', async () => {
-    const { facts } = await whyShows(a, db, { facts: { there: { kind: 'view' } } });
-    plantResponse(a, 'host-view', { kind: 'host-view', view: { ...facts.here } });
-    await whyShows(a, `${db}:5432`, { facts: { there: { kind: 'old' } } });
-  });
-
   test('gets the diagnosis of its host once every path has failed', async () => {
     cluster.network.cutOff.add(b.system);
     onTestFinished(() => void cluster.network.cutOff.clear());

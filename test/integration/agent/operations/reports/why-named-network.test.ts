@@ -7,7 +7,7 @@ import { MARKS } from '../../../../../src/linux/firewall/marks.ts';
 import { containing } from '../../../../support/expected.ts';
 import type { TestCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
-import { errorResponse, plantResponse, present, useSpiedCluster } from '../spied-cluster.ts';
+import { present, useSpiedCluster } from '../spied-cluster.ts';
 import { addressOn, dropOn, whyShows } from './helpers.ts';
 
 let a: TestHost;
@@ -92,11 +92,6 @@ describe("another host's slice", () => {
     await whyShows(a, `${at.db}:5432`, {
       conclusion: { kind: 'unknown', text: /was not tested/, fix: containing(`why ${at.db}:5432" on b`) },
     });
-  });
-
-  test('is on an older host if that does not know the network', async () => {
-    plantResponse(a, 'host-view', errorResponse('not-concerned'));
-    await whyShows(a, at.db, { facts: { there: { kind: 'old' } } });
   });
 
   test("is not blocked by a foreign rule that exempts tsflannel's mark", async () => {

@@ -53,13 +53,12 @@ test('a query without a session goes through the leader, or else through any vot
   expect((await route(4, '14 24 34', status)).response).toBeUndefined();
 });
 
-test('an older voter gets the queries that it passes on by itself, and is skipped for others', async () => {
-  expect((await route(4, '24 25', status, [2])).steps).toEqual(['4>2 forward', '4>2 status']);
+test('a voter that does not know a query is skipped', async () => {
   expect((await route(4, '14 24 15 25', check, [2])).response).toEqual(view);
   expect((await route(4, '24 25', check, [2])).response).toEqual(notUnderstood);
 });
 
-test('a voter reports its target as not responding, even if the other voters are too old to forward', async () => {
+test('a voter reports its target as not responding, even if the other voters do not know the query', async () => {
   expect((await route(1, '12 25', check, [2])).response).toBeUndefined();
 });
 

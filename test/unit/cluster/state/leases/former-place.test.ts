@@ -1,6 +1,5 @@
 /** A restored state knows hosts 1 and 2, of which 2 is dead. Hosts 3 and 4 joined after the snapshot. */
 import { expect, test } from 'vitest';
-import { commandVersion } from '../../../../../src/cluster/state/command.ts';
 import {
   type FormerPlace,
   withFormerPlace,
@@ -42,12 +41,6 @@ const placeOf = (state: ClusterState, n: number) => [
   ownLease(state, node(n))?.subnet,
   state.slots.get(node(n)),
 ];
-
-test('a host asks for its slot only if it would get another, so the feature level rises only then', () => {
-  const { state } = restored();
-  expect(withFormerPlace(state, request(3), former(3))).toEqual(request(3));
-  expect(commandVersion(withFormerPlace(state, request(4), former(4)))).toBe(8);
-});
 
 test("a host at a dead host's address keeps its own subnet and slot", () => {
   const replica = restored();

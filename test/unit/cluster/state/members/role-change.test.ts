@@ -18,6 +18,7 @@ function prospect(
   hasPeers = true,
   unreachable: readonly number[] = [],
   differing: readonly number[] = [],
+  older: readonly number[] = [],
 ): RoleProspect {
   const members = roles.map((role, i) => member(i + 1, { wantsVoter: role }));
   const state: ClusterState = {
@@ -28,10 +29,19 @@ function prospect(
   const voters = members.slice(0, voting).map((one) => one.replicaId);
   const blocked = new Map(unreachable.map((n) => [member(n).replicaId, ['host-1']]));
   const diverged = differing.map((n) => member(n).replicaId);
-  return roleProspect({ state, voters, target: member(host), wantsVoter, blocked, diverged });
+  const tooOld = older.map((n) => member(n).replicaId);
+  return roleProspect({ state, voters, target: member(host), wantsVoter, blocked, diverged, tooOld });
 }
 
 const code = (what: RoleProspect): string => (what.kind === 'refused' ? what.refusal.code : what.kind);
+
+it('a learner whose version is too old is not promoted, and is not the second of a pair', () => {
+  expect(code(prospect([true, null, true], 1, 2, true, true, [], [], [2]))).toBe('version-too-old');
+  expect(prospect([true, null, true], 1, 2, true, true, [], [], [3])).toMatchObject({
+    kind: 'waits',
+    text: expect.stringContaining('The version is too old on host-3.'),
+  });
+});
 
 describe('a host that the voters cannot connect to', () => {
   it('waits, and the user is told which port to open', () => {
