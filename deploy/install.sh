@@ -343,15 +343,7 @@ waited() { echo $(($(date +%s) - started)); }
 # Sets report.
 is_healthy() {
   left=$((wait_seconds - $(waited)))
-  report=$("$release/bin/tsflannel" status --wait healthy --timeout "$((left < 1 ? 1 : left > 600 ? 600 : left))s" 2>&1) && return
-  [ $? -le 2 ] || return 1
-
-  # Before 1.1.0, the program (2) or the running agent (1) rejects that target. Its status passes a path without replies for 15 s.
-  while report=$("$release/bin/tsflannel" status 2>&1); do
-    case $report in *unverified* | *unproven*) [ "$(waited)" -lt 18 ] || return 0 ;; *) return 0 ;; esac
-    sleep 1
-  done
-  return 1
+  report=$("$release/bin/tsflannel" status --wait healthy --timeout "$((left < 1 ? 1 : left > 600 ? 600 : left))s" 2>&1)
 }
 
 # Does nothing on a host whose agent is not meant to run, such as a new one.

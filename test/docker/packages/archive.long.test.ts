@@ -6,10 +6,14 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { type RunResult, run } from '../../support/command.ts';
 import { DebianRoot } from '../../support/docker/debian-root.ts';
 import { buildArchive, packBuilt } from '../../support/docker/packages.ts';
-import { Agent, type InitResult } from '../../support/lab/agent.ts';
+import { becomes } from '../../support/eventually.ts';
+import { Agent, executable, type InitResult } from '../../support/lab/agent.ts';
 import { RunningPing } from '../../support/lab/probes.ts';
+import { exchange } from '../../support/lab/rolling-upgrade.ts';
 import { useLab } from '../../support/lab/use-lab.ts';
 import { brokenLinks } from '../../support/manual/links.ts';
+import { unpackReleasedBuild } from '../../support/releases/build.ts';
+import { unpackTooOldBuild } from '../../support/releases/too-old.ts';
 import { repository } from '../../support/repository.ts';
 
 const BASE = '/usr/local/lib/tsflannel';
@@ -232,6 +236,24 @@ describe('install.sh', () => {
       stdout: expect.stringContaining('already installed'),
     });
     expect(await agentPid()).toBe(pid);
+  });
+
+  test('changes nothing while a member is too old, and installs once that member runs 1.3.0', async () => {
+    await using tooOld = await unpackTooOldBuild();
+    await using supported = await unpackReleasedBuild('1.3.0');
+    const next = await makeRelease('beside-old');
+    const state = async (): Promise<string> =>
+      `${await agentPid()} ${await root.shell(`ls -A ${BASE}; cat ${UNIT}`)}`;
+    const before = await state();
+
+    await exchange(peer, tooOld.executable);
+    await becomes('the status', () => root.shell('tsflannel status || true'), /older than\s1\.3\.0/);
+    expect(await install(next)).toMatchObject(failure('but b runs 1.2.0'));
+    expect(await state()).toBe(before);
+
+    await exchange(peer, supported.executable);
+    expect(await install('--wait', '60', next)).toMatchObject({ code: 0 });
+    await exchange(peer, executable());
   });
 
   test('an upgrade that is terminated is rolled back, and one that is killed is completed by the next run', async () => {

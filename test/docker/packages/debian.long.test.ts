@@ -12,12 +12,14 @@ import { type Engine, startEngine } from '../../support/docker/docker-engine.ts'
 import { buildDeb, pack, pinnedNodes } from '../../support/docker/packages.ts';
 import { becomes, eventually } from '../../support/eventually.ts';
 import type { Expected } from '../../support/expected.ts';
-import { Agent, type InitResult } from '../../support/lab/agent.ts';
+import { Agent, executable, type InitResult } from '../../support/lab/agent.ts';
 import type { Host } from '../../support/lab/lab.ts';
 import { RunningPing } from '../../support/lab/probes.ts';
+import { exchange } from '../../support/lab/rolling-upgrade.ts';
 import { useLab } from '../../support/lab/use-lab.ts';
 import { brokenLinks } from '../../support/manual/links.ts';
 import { SHIPPED_DROP_IN } from '../../support/releases/first-release.ts';
+import { unpackTooOldBuild } from '../../support/releases/too-old.ts';
 import { repository } from '../../support/repository.ts';
 
 const DROP_IN = '/etc/systemd/system/docker.service.d/tsflannel.conf';
@@ -163,6 +165,42 @@ describe.concurrent('the Debian package', () => {
     const { sent, received } = await ping.stop();
     expect(received).toBe(sent);
     expect(await root.shell('tail -n 1 /etc/default/tsflannel')).toBe('TSFLANNEL_LOG_LEVEL=info\n');
+  });
+
+  const refusal = async (): Promise<string> => {
+    const state = (): Promise<string> =>
+      root.shell('cat /run/tsflannel/agent.pid; ls -i /usr/lib/tsflannel/bin/node');
+    const before = await state();
+    const { code, stderr } = await root.tryRun(['sh', '-c', 'dpkg --install /root/tsflannel_*.deb']);
+    expect(code).toBe(1);
+    expect(await state()).toBe(before);
+    expect(await root.run(['dpkg', '--status', 'tsflannel'])).toContain('Status: install ok installed');
+    return stderr;
+  };
+
+  test.sequential('an upgrade is refused while a member is too old, but not once that member is off', async () => {
+    await using tooOld = await unpackTooOldBuild();
+    await exchange(b, tooOld.executable);
+    await becomes('the status', () => root.shell('tsflannel status || true'), /older than\s1\.3\.0/);
+    expect(await refusal()).toContain('but b runs 1.2.0.\nUpgrade all hosts to 1.3.0 first.');
+
+    await b.stop();
+    await install();
+    b.executable = executable();
+    await b.agent();
+  });
+
+  test.sequential('an upgrade is refused while the agent is too old, but not once it is stopped', async () => {
+    await root.shell(`
+      sed -i 's/^  "version": .*/  "version": "0.10.0",/' /usr/lib/tsflannel/package.json
+      systemctl restart tsflannel`);
+    expect(await refusal()).toContain('but this host runs 0.10.0.');
+
+    await root.shell('systemctl disable --now tsflannel');
+    await install();
+    expect(await unit('is-active')).toBe('inactive');
+    await root.shell('systemctl enable --now tsflannel');
+    await healthyStatus();
   });
 
   /** Restarts Docker, which must succeed, and returns its --bip option, if any. */

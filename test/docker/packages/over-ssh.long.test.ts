@@ -145,15 +145,23 @@ describe('install-over-ssh.sh', () => {
     await b.shell('nft delete table inet own');
   });
 
-  test('also finds a dead tunnel with a release that cannot wait for health', async () => {
-    await b.shell(
-      `sed -i '1a case "$*" in *healthy*) exit 2 ;; esac' /usr/local/lib/tsflannel/current/bin/tsflannel`,
+  test('stops before any change while a member is too old, and upgrades hosts whose agents are all stopped', async () => {
+    await a.shell(`
+      sed -i 's/^  "version": .*/  "version": "1.2.0",/' /usr/local/lib/tsflannel/current/package.json
+      systemctl restart tsflannel`);
+    await becomes('the versions', () => b.shell('tsflannel status --all || true'), /1\.2\.0/);
+    const before = await runningNode(b);
+    await nextRelease();
+    expect(await install('b', 'a')).toMatchObject(
+      failure(/but a runs\s1\.2\.0.*Stopped at b.*Not changed: a\n$/s),
     );
-    await a.shell('iptables -t raw -I PREROUTING -p udp --dport 8472 -j DROP');
-    await b.shell('systemctl restart tsflannel');
-    expect(await install('--wait', '8', 'b')).toMatchObject(failure(/degraded.*Stopped at b/s));
-    await a.shell('iptables -t raw -D PREROUTING -p udp --dport 8472 -j DROP');
-    expect(await install('b')).toMatchObject({ code: 0 });
+    expect(await runningNode(b)).toBe(before);
+
+    for (const root of [a, b]) await root.shell(codeBlock('upgrading.md', 'disable --now'));
+    expect(await install('b', 'a')).toMatchObject({ code: 0 });
+    for (const root of [a, b]) await root.shell(codeBlock('upgrading.md', 'enable --now'));
+    for (const root of [a, b]) await root.shell('tsflannel status --wait healthy --timeout 60s');
+    expect(await runningNode(b)).not.toBe(before);
   });
 
   test('sudo asks for its password on a terminal, and fails without one', async () => {
