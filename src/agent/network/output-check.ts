@@ -96,7 +96,8 @@ export class OutputCheck extends PeriodicCheck {
     const isFiltered = filtered.size > 0;
     // At the first dropped probe the check runs at once, so that it ends before the path counts as down.
     if (isFiltered && !this.#wasFiltered) this.wake();
-    else if (isFiltered || [...current.values()].some(({ state }) => !isPathUp(state))) this.wake(URGENT_MS);
+    else if (isFiltered || this.#wasFiltered || [...current.values()].some(({ state }) => !isPathUp(state)))
+      this.wake(URGENT_MS);
     this.#wasFiltered = isFiltered;
   }
 
@@ -192,8 +193,9 @@ export class OutputCheck extends PeriodicCheck {
       range,
     };
     const hasAgentProbes = paths.agentProbes?.isListening === true && !runsFlannel?.(peer.nodeId);
-    const probes = probeDrops(reading.rules, way, PATH_TRAITS[kind].probes, hasAgentProbes);
-    if (tunnel === null) return { probes, tunnel: [], isTunnelPortClosed: false };
+    const isRefused = paths.filtered.has(`${subnet} ${kind}`);
+    const probes = probeDrops(reading.rules, way, PATH_TRAITS[kind].probes, hasAgentProbes, isRefused);
+    if (tunnel === null) return { probes, tunnel: [], passage: 'open' };
 
     const isReply = tunnel.isEncrypted && (peer.attributes.behindNat || this.#isTracked(outer, tunnel.port));
     return { probes, ...tunnelDrops(reading.rules, outer, tunnel, isReply ? 'established' : 'new') };

@@ -1,12 +1,13 @@
 /**
  * Finds the firewall rules that drop this host's own packets to a peer: the probes, the tunnel's packets, and the
  * agent's connections. The packets of containers are forwarded, and do not meet these rules. A rule counts only if it
- * is certain to drop the packet. Pure.
+ * is certain to drop the packet, or if it may drop a probe that the kernel has refused to send. Pure.
  */
 import type { PathKind } from '../../api/path-kinds.ts';
-import type { Accept, ClosedOutput, OutgoingDrop, Purpose } from '../../api/problems/closed-output.ts';
-import { findDrops, type Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
+import type { Accept, OutgoingDrop, Purpose } from '../../api/problems/closed-output.ts';
+import { evaluatePacket, type Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
 import {
+  type EvaluatedDrop,
   firstPacketTo,
   type OutgoingPacket,
   outgoingDrops,
@@ -21,7 +22,7 @@ import { AGENT_PROBES, type ProbeRouting } from '../../linux/probes/probe-routin
 export const EPHEMERAL_PORT = 45_000;
 
 export type RulesByFamily = ReadonlyMap<Family, Ruleset>;
-export type Drops = ClosedOutput['drops'];
+export type Drops = readonly (EvaluatedDrop & { readonly purpose: Purpose })[];
 
 /** The addresses and the interface of packets to a peer. */
 export interface Way {
@@ -38,8 +39,8 @@ export interface PathDrops {
   readonly probes: Drops;
   /** The drops of the tunnel's outgoing packets. */
   readonly tunnel: Drops;
-  /** Whether VXLAN's incoming packets are dropped. */
-  readonly isTunnelPortClosed: boolean;
+  /** What the rules do to the containers' packets: those of the tunnel, in either direction. A direct path is `open`. */
+  readonly passage: 'open' | 'closed' | 'unsure';
 }
 
 /** What this host's firewall drops on the way to one subnet of a peer. */
@@ -53,22 +54,23 @@ export interface DropsToPeer {
 
 /**
  * The rules that drop a path's probes. Empty if pings can leave, or if `hasAgentProbes` is set and the UDP probes to
- * the peer's agent can leave.
+ * the peer's agent can leave. `isRefused` says that the kernel has refused to send the last probe.
  */
 export function probeDrops(
   rules: RulesByFamily,
   way: Way,
   routing: ProbeRouting,
   hasAgentProbes: boolean,
+  isRefused = false,
 ): Drops {
-  const mark = ipFamily(way.dst) === 6 ? routing.mark : 0;
-  const ping = { ...way, ...firstPacketTo(way.dst), mark, unsetMark: ~mark };
-  const ofPings = certainDrops(rules, 'probes', ping, { to: way.range });
+  // The other bits of the mark are unknown, because a foreign rule may set them.
+  const ping = { ...way, ...firstPacketTo(way.dst), mark: ipFamily(way.dst) === 6 ? routing.mark : 0 };
+  const ofPings = dropsFor(rules, 'probes', ping, { to: way.range }, isRefused);
   if (ofPings.length === 0 || !hasAgentProbes) return ofPings;
 
   const ports = { sourcePort: AGENT_PROBES.sourcePort, port: routing.port };
   const agentProbe = { ...ping, protocol: 'udp', ...ports } as const;
-  const ofAgent = certainDrops(rules, 'probes', agentProbe, { to: way.range, ...ports });
+  const ofAgent = dropsFor(rules, 'probes', agentProbe, { to: way.range, ...ports }, isRefused);
   return ofAgent.length === 0 ? [] : [...ofPings, ...ofAgent];
 }
 
@@ -83,11 +85,17 @@ export function tunnelDrops(
   const packet = { ...way, protocol: 'udp', sourcePort: tunnelSourcePort(tunnel), port, state } as const;
   const incoming = { ...packet, src: way.dst, dst: way.src, in: way.out, out: null };
   const ruleset = rules.get(ipFamily(way.dst));
-  // Incoming packets are checked only for VXLAN, because WireGuard's replies pass a firewall that drops new packets.
-  const dropsIn = ruleset && !isEncrypted ? findDrops(ruleset, ['prerouting', 'input'], incoming) : [];
+  if (ruleset === undefined) return { tunnel: [], passage: 'unsure' };
+
+  const verdicts = [
+    evaluatePacket(ruleset, ['output'], { ...packet, in: null }),
+    // Incoming packets are checked only for VXLAN, because WireGuard's replies pass a firewall that drops new packets.
+    ...(isEncrypted ? [] : [evaluatePacket(ruleset, ['prerouting', 'input'], incoming)]),
+  ].map(({ verdict }) => verdict);
+  const unlessClosed = verdicts.every((verdict) => verdict === 'pass') ? 'open' : 'unsure';
   return {
-    tunnel: certainDrops(rules, 'tunnel', packet, { to: way.range, port }),
-    isTunnelPortClosed: dropsIn.some(({ isCertain }) => isCertain),
+    tunnel: dropsFor(rules, 'tunnel', packet, { to: way.range, port }),
+    passage: verdicts.includes('drop') ? 'closed' : unlessClosed,
   };
 }
 
@@ -100,25 +108,27 @@ export function tunnelSourcePort({ isEncrypted, port }: Pick<Tunnel, 'port' | 'i
 export function agentDrops(rules: RulesByFamily, way: Way, port: number): Drops {
   const tcp = { ...way, ...firstPacketTo(way.dst, port), sourcePort: EPHEMERAL_PORT };
   const udp = { ...tcp, protocol: 'udp', sourcePort: port } as const;
-  return [tcp, udp].flatMap((packet) => certainDrops(rules, 'agent', packet, { to: way.range, port }));
+  return [tcp, udp].flatMap((packet) => dropsFor(rules, 'agent', packet, { to: way.range, port }));
 }
 
 /**
  * The rule that drops a path's probes while containers can still use the path; null if there is none, or the tunnel is
- * blocked too.
+ * blocked too. The kernel never reports the drop of a tunnel's outer packet. So a rule that only may drop the probes,
+ * and thus may drop those packets as well, counts only if they certainly pass.
  */
 export function onlyProbesDrop(path: PathDrops | undefined): OutgoingDrop | null {
-  const isOpen = path !== undefined && path.tunnel.length === 0 && !path.isTunnelPortClosed;
-  return isOpen ? (path.probes[0] ?? null) : null;
+  if (path === undefined || path.passage === 'closed') return null;
+  return path.probes.find(({ isCertain }) => isCertain || path.passage === 'open') ?? null;
 }
 
-function certainDrops(
+function dropsFor(
   rules: RulesByFamily,
   purpose: Purpose,
   packet: OutgoingPacket,
   scope: Omit<Accept, 'family' | 'protocol'>,
+  isRefused = false,
 ): Drops {
   const ruleset = rules.get(ipFamily(packet.dst));
-  const drops = ruleset === undefined ? [] : outgoingDrops(ruleset, packet, scope);
-  return drops.filter(({ isCertain }) => isCertain).map((drop) => ({ ...drop, purpose }));
+  const drops = ruleset === undefined ? [] : outgoingDrops(ruleset, packet, scope, isRefused);
+  return drops.filter(({ isCertain }) => isCertain || isRefused).map((drop) => ({ ...drop, purpose }));
 }

@@ -50,8 +50,8 @@ interface Walk {
   place: RulePlace | null;
   /** The jumps that led to that rule, and the rule itself. */
   path: readonly ForeignRule[];
-  /** A rule that may have dropped the packet. */
-  possibleDrop: string | null;
+  /** The first rule that may have dropped the packet, and its chain. */
+  possibleDrop: { readonly text: string; readonly chain: string } | null;
   /** Whether a rule may have accepted the packet before a later one dropped it. */
   possiblyAccepted: boolean;
   /** The rules whose effect on the packet could not be told. */
@@ -72,10 +72,9 @@ export function evaluatePacket(ruleset: Ruleset, hooks: readonly Hook[], packet:
   const dropped = walks.find(({ end, possiblyAccepted }) => end === 'drop' && !possiblyAccepted);
   if (dropped !== undefined) return { verdict: 'drop', rule: dropped.rule };
   if (ruleset.unreadable !== undefined) return { verdict: 'unknown', rule: null };
-  const mayDrop = walks.find(({ end, possibleDrop }) => end === 'drop' || possibleDrop !== null);
-  if (mayDrop !== undefined)
-    return { verdict: 'unsure', rule: mayDrop.end === 'drop' ? mayDrop.rule : mayDrop.possibleDrop };
-  return { verdict: 'pass', rule: null };
+  const mayDrop = walks.find((walk) => !hasPassed(walk));
+  if (mayDrop === undefined) return { verdict: 'pass', rule: null };
+  return { verdict: 'unsure', rule: mayDrop.rule ?? mayDrop.base.label + mayDrop.possibleDrop?.text };
 }
 
 /** Where Docker's NAT sends a packet for an address of this host; null if it leaves the packet alone. */
@@ -126,6 +125,16 @@ export function findDrops(ruleset: Ruleset, hooks: readonly Hook[], packet: Pack
   return drops.map((drop) => ({ ...drop, isCertain: false, undecided: [...untracking, ...drop.undecided] }));
 }
 
+/** The first rule of each base chain that only may match the packet and drop it, as a blocklist does. */
+export function possibleDrops(ruleset: Ruleset, hooks: readonly Hook[], packet: Packet): readonly Drop[] {
+  return allWalks(ruleset, hooks, packet).flatMap(({ base, possibleDrop, undecided }) => {
+    if (possibleDrop === null) return [];
+    const { text, chain } = possibleDrop;
+    const place = base.placeOf(chain, text);
+    return { rule: base.label + text, base, chain, place, path: [], undecided, isCertain: false };
+  });
+}
+
 /** The rules that certainly drop a packet in a hook. Each is listed once, although the default iptables is read twice. */
 export function certainDrops(ruleset: Ruleset, hook: Hook, packet: Packet): readonly Drop[] {
   const drops = findDrops(ruleset, [hook], packet).filter(({ isCertain }) => isCertain);
@@ -148,6 +157,15 @@ export function undecidedRules(
 /** Whether `findDrops` would have a drop for this base chain. */
 export function endsInDrop(base: BaseChain, packet: RoutedPacket): boolean {
   return walkFrom(base, packet).end === 'drop';
+}
+
+/** Whether this base chain certainly lets the packet through. */
+export function certainlyPasses(base: BaseChain, packet: RoutedPacket): boolean {
+  return hasPassed(walkFrom(base, packet));
+}
+
+function hasPassed({ end, possibleDrop }: Walk): boolean {
+  return end !== 'drop' && possibleDrop === null;
 }
 
 /** The chains to evaluate from nft's listing: all but the built-in ones of tables that iptables lists. */
@@ -220,15 +238,15 @@ function step(walk: Walk, chain: string, certain: boolean, depth: number): boole
         break;
       case 'drop':
         if (sure) [walk.end, walk.rule, walk.chain] = ['drop', quote, chain];
-        else walk.possibleDrop ??= quote;
+        else walk.possibleDrop ??= { text, chain };
         break;
       case 'unknown':
-        noteUnknownVerdict(walk, rule);
+        noteUnknownVerdict(walk, rule, chain);
         continue;
       case 'jump':
       case 'goto': {
         const isKnown = depth < DEPTH_MAX && walk.base.rulesOf(action.chain) !== undefined;
-        if (!isKnown) noteUnknownVerdict(walk, rule);
+        if (!isKnown) noteUnknownVerdict(walk, rule, chain);
         const mayReturn = !isKnown || step(walk, action.chain, sure, depth + 1);
         if (mayReturn && action.kind === 'goto') mayHaveReturned = true;
       }
@@ -244,8 +262,8 @@ function step(walk: Walk, chain: string, certain: boolean, depth: number): boole
   return true;
 }
 
-function noteUnknownVerdict(walk: Walk, rule: ForeignRule): void {
+function noteUnknownVerdict(walk: Walk, rule: ForeignRule, chain: string): void {
   walk.undecided.push(rule);
-  walk.possibleDrop ??= walk.base.label + rule.text;
+  walk.possibleDrop ??= { text: rule.text, chain };
   walk.possiblyAccepted = true;
 }

@@ -2,7 +2,7 @@
 import type { Accept, OutgoingDrop } from '../../../api/problems/closed-output.ts';
 import { groupBy } from '../../../lib/collections/group-by.ts';
 import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
-import { type Drop, findDrops, type Ruleset } from './evaluator.ts';
+import { type Drop, findDrops, possibleDrops, type Ruleset } from './evaluator.ts';
 import type { Packet } from './packet-match.ts';
 
 const UFW_CHAINS: readonly string[] = ['ufw-before-output', 'ufw6-before-output'];
@@ -22,16 +22,20 @@ export function firstPacketTo(dst: Ip, port: number | null = null): Omit<Outgoin
 /**
  * The rules that drop an outgoing packet, each with the accept rule that would let it out, built from the packet's
  * protocol and `scope`. Drops in postrouting are left out, because they also hit forwarded packets, and are reported
- * for forwarded traffic.
+ * for forwarded traffic. If the kernel has refused to send the packet (`isRefused`), and no chain ends in a drop, the
+ * rules that only may match are listed.
  */
 export function outgoingDrops(
   rules: Ruleset,
   packet: OutgoingPacket,
   scope: Omit<Accept, 'family' | 'protocol'>,
+  isRefused = false,
 ): readonly EvaluatedDrop[] {
   const protocol = packet.protocol === 'tcp' || packet.protocol === 'udp' ? packet.protocol : 'ping';
   const accept: Accept = { ...scope, family: ipFamily(packet.dst), protocol };
-  const drops = findDrops(rules, ['output'], { ...packet, in: null });
+  const sent = { ...packet, in: null };
+  const final = findDrops(rules, ['output'], sent);
+  const drops = final.length === 0 && isRefused ? possibleDrops(rules, ['output'], sent) : final;
 
   // List each rule once. The host's default variant of iptables is read twice: as `iptables`, and as
   // `iptables-legacy` or `iptables-nft`.

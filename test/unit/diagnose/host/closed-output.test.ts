@@ -64,6 +64,33 @@ test('a drop behind an accept that cannot be evaluated is not reported', () => {
   expect(allDrops(closed('-A OUTPUT -m owner --uid-owner 0 -j ACCEPT'))).toEqual([]);
 });
 
+test('an accept for a mark may let the probes out, because another rule may set that mark', () => {
+  const rules = closed('-A OUTPUT -m mark --mark 0x1/0x1 -j ACCEPT');
+  expect(probeDrops(rules, INNER, PROBE_ROUTING.tunnel, true)).toEqual([]);
+});
+
+const BY_USER = '-A OUTPUT -m owner --uid-owner 42 -j ACCEPT';
+const TUNNEL_OUT = '-A OUTPUT -p udp --dport 8472 -j ACCEPT';
+const BLOCKLIST = '-A OUTPUT -m set --match-set blocked dst -j DROP';
+
+test.each([
+  ['an unrelated accept, beside an open tunnel', [BY_USER, TUNNEL_OUT], '-P OUTPUT DROP'],
+  ['a blocklist, behind an open tunnel', [TUNNEL_OUT, BLOCKLIST, '-A OUTPUT -j ACCEPT'], BLOCKLIST],
+  ['an accept that may be the only one for the tunnel', [BY_USER], undefined],
+  ['a blocklist that may hit the tunnel too', [BLOCKLIST, '-A OUTPUT -j ACCEPT'], undefined],
+  [
+    'an input chain that may close the tunnel',
+    [BY_USER, TUNNEL_OUT, '-A INPUT -m set --match-set admins src -j ACCEPT', '-A INPUT -j DROP'],
+    undefined,
+  ],
+  ['no rule that may drop it', ['-A OUTPUT -j ACCEPT'], undefined],
+])('a probe that the kernel has refused excuses the peer only if the tunnel passes: %s', (_, lines, rule) => {
+  const rules = closed(...lines);
+  const probes = probeDrops(rules, INNER, PROBE_ROUTING.tunnel, true, true);
+  const drop = onlyProbesDrop({ probes, ...tunnelDrops(rules, OUTER, VXLAN, 'new') });
+  expect(drop?.rule.replace('iptables -t filter ', '')).toBe(rule);
+});
+
 test('agent probes replace dropped pings, unless the peer has no agent', () => {
   const rules = closed('-A OUTPUT -p udp -m udp --dport 6473 -j ACCEPT');
   expect(probeDrops(rules, INNER, PROBE_ROUTING.tunnel, true)).toEqual([]);

@@ -200,9 +200,10 @@ describe('a host that drops its own outgoing packets', () => {
       rule: 'iptables -t filter -P OUTPUT DROP',
       place: { tool: 'iptables', table: 'filter', chain: 'OUTPUT', index: null },
       ufw: null,
+      isCertain: true,
       accept: { family: 4, to: null, protocol, ...(port && { port }) },
     }) as const;
-  const path = { probes: [dropOf('probes', 'ping')], tunnel: [], isTunnelPortClosed: false };
+  const path = { probes: [dropOf('probes', 'ping')], tunnel: [], passage: 'open' } as const;
   const outgoing = { kind: 'vxlan', path, agent: [] } as const;
   const ownRule = { kind: 'probe-rule', host: 'a', isOutgoing: true };
 
