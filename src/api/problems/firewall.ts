@@ -54,6 +54,22 @@ const RANGES_MAX = 16;
 const ALL_NAMED =
   'To cover all present and future named networks, accept packets from and to the interfaces "tsfl-*" ("tsfl-+" in iptables); tsflannel keeps them isolated.';
 
+/** What a deliberate rule drops, and how to undo that. */
+const LIMITED = {
+  pings: {
+    traffic: "pings between this host's containers and those of other hosts",
+    step: 'accept ICMP before the rule',
+  },
+  peer: {
+    traffic: "traffic between this host's containers and those in the subnet that it applies to",
+    step: 'remove the rule',
+  },
+  'all-but-tcp': {
+    traffic: "UDP between this host's containers and those of other hosts, while TCP passes",
+    step: 'accept UDP and ICMP before the rule',
+  },
+} as const;
+
 export const FIREWALL_PROBLEMS = {
   'forwarding-blocked': define<BlockedForwarding>({
     title: 'Firewall drops container traffic',
@@ -81,23 +97,18 @@ export const FIREWALL_PROBLEMS = {
       return detour ? detourAdvice(detour) : acceptAdvice(rule, ranges);
     },
   }),
-  'forwarding-limited': define({
+  'forwarding-limited': define<{ readonly rule: string; readonly scope: keyof typeof LIMITED }>({
     title: 'Firewall drops some container traffic',
     severity: 'warning',
     isAdvisory: true,
     check: 'D04',
     examples: [
-      { rule: 'iptables -t mangle -A PREROUTING -p icmp -j DROP', isForPings: true },
-      { rule: 'nft inet mine: ip saddr 10.5.2.0/24 ct state new drop', isForPings: false },
+      { rule: 'iptables -t mangle -A PREROUTING -p icmp -j DROP', scope: 'pings' },
+      { rule: 'nft inet mine: ip saddr 10.5.2.0/24 ct state new drop', scope: 'peer' },
+      { rule: 'nft inet mine: chain forward policy drop', scope: 'all-but-tcp' },
     ],
-    text: ({ rule, isForPings }) =>
-      isForPings
-        ? `A firewall rule (${rule}) drops pings between this host's containers and those of other hosts.`
-        : `A firewall rule (${rule}) drops traffic between this host's containers and those in the subnet that it applies to.`,
-    fix: ({ isForPings }) =>
-      isForPings
-        ? 'If that is not intended, accept ICMP before the rule.'
-        : 'If that is not intended, remove the rule.',
+    text: ({ rule, scope }) => `A firewall rule (${rule}) drops ${LIMITED[scope].traffic}.`,
+    fix: ({ scope }) => `If that is not intended, ${LIMITED[scope].step}.`,
   }),
   'firewalld-policy-outdated': define<RangeSteps>({
     title: 'firewalld policy lacks senders',

@@ -29,19 +29,18 @@ import { findBlockedDetour } from './blocked-detour.ts';
 import { DOCKER_TABLE } from './docker-nftables.ts';
 import type { Ruleset } from './evaluator.ts';
 import { dockerZoneBridges, dockerZoneSteps, firewalldChains, rangeSteps } from './firewalld-steps.ts';
+import { networkDrops } from './network-drops.ts';
 import {
   blockingRules,
   crossingDrops,
   deliberateDrops,
   FORWARDING_HOOKS,
   isSingledOut,
-  peerDrops,
   type Sample,
   type ScopedDrop,
 } from './peer-drops.ts';
 import { rangesInRules, samplePeers, sourcesInUse } from './sample-peers.ts';
 import { ACCEPTED_MARKS, anyPodIn, containerIn, EXTERNAL_HOST } from './samples.ts';
-import { totalBlock } from './total-block.ts';
 
 /** This host's part of the shared network or of a named one. */
 interface LocalPart {
@@ -180,7 +179,7 @@ function dropsOf(
 
   const peers = samplePeers(part.peers, namedRanges, (peer) => isSingledOut(examine(peer)[1]));
   const local = { subnet: part.subnet, iface: part.bridge };
-  return [...peerDrops(rules, new Map(peers.map(examine))), ...totalBlock(rules, local, part.peers, mark)];
+  return networkDrops(rules, new Map(peers.map(examine)), local, part.peers, mark);
 }
 
 /** The parts that have a bridge. A firewall such as firewalld accepts nothing for a bridge before Docker has created it. */

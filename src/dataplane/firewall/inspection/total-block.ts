@@ -1,12 +1,13 @@
 /**
  * Finds foreign rules that block every TCP and UDP connection between this host's containers and those of all
  * peers, on all ports and in both directions. Pings do not count. Each sample packet represents whole subnets, so
- * nothing is reported if a rule may admit even one container. Pure.
+ * nothing is reported if a rule may admit even one container. The same search shows that a chain passes all of TCP. Pure.
  */
 import { groupBy } from '../../../lib/collections/group-by.ts';
 import { type Cidr, cidrBase, cidrLast } from '../../../lib/net/cidr.ts';
 import { type Ip, sortedByIp } from '../../../lib/net/ip.ts';
-import { type Drop, findDrops, type Ruleset, undecidedRules } from './evaluator.ts';
+import type { BaseChain } from './base-chains.ts';
+import { certainlyPasses, type Drop, findDrops, type Ruleset, undecidedRules } from './evaluator.ts';
 import { type Packet, parsePorts } from './packet-match.ts';
 import { FORWARDING_HOOKS, type ScopedDrop } from './peer-drops.ts';
 
@@ -35,8 +36,9 @@ interface Search {
   readonly rules: Ruleset;
   readonly marks: Marks;
   readonly local: Span;
-  /** The drops that have stopped the connections so far, by their rule. */
-  readonly drops: Map<string, Drop>;
+  readonly protocols: readonly Connection['protocol'][];
+  /** What must be true of the packets of each connection. */
+  readonly holds: (packets: readonly Packet[]) => boolean;
   connectionsLeft: number;
 }
 
@@ -53,53 +55,74 @@ export function totalBlock(
   peers: readonly Side[],
   marks: Marks = {},
 ): readonly ScopedDrop[] {
-  const search: Search = {
-    rules,
-    marks,
-    local: spanOf(local, local),
-    drops: new Map(),
-    connectionsLeft: CONNECTIONS_MAX,
+  const drops = new Map<string, Drop>();
+  const isDropped = (packet: Packet): boolean => {
+    const drop = findDrops(rules, FORWARDING_HOOKS, packet).find(({ isCertain }) => isCertain);
+    if (drop !== undefined) drops.set(drop.rule, drop);
+    return drop !== undefined;
   };
-  // On most hosts the first connection passes, which spares sorting the peers.
-  if (!blocksPeers(search, peers.slice(0, 1))) return [];
-
-  const sorted = sortedByIp(peers, ({ subnet }) => cidrBase(subnet));
-  const byInterface = [...groupBy(sorted, ({ iface }) => iface).values()];
-  if (!byInterface.every((behind) => blocksPeers(search, behind))) return [];
+  const holds: Search['holds'] = (packets) => packets.some(isDropped);
+  if (!holdsForAll({ rules, marks, protocols: ['tcp', 'udp'], holds }, local, peers)) return [];
 
   const position = ({ place }: Drop): number => place.index ?? Number.MAX_SAFE_INTEGER;
-  const drops = [...search.drops.values()].toSorted((a, b) => position(a) - position(b));
-  return drops.map((drop) => ({ ...drop, scope: 'all' }));
+  const sorted = [...drops.values()].toSorted((a, b) => position(a) - position(b));
+  return sorted.map((drop) => ({ ...drop, scope: 'all' }));
 }
 
-/**
- * Whether all connections with these sorted peers are blocked. The peers are tested as one address span, which is
- * split in half if a connection with it may pass.
- */
-function blocksPeers(search: Search, peers: readonly Side[]): boolean {
+/** Whether one base chain of `rules` certainly passes every TCP connection with all peers, in both directions. */
+export function passesAllTcp(
+  rules: Ruleset,
+  base: BaseChain,
+  local: Side,
+  peers: readonly Side[],
+  marks: Marks = {},
+): boolean {
+  const holds: Search['holds'] = (packets) =>
+    packets.every((packet) => certainlyPasses(base, { ...packet, isForHost: false }));
+  return holdsForAll({ rules, marks, protocols: ['tcp'], holds }, local, peers);
+}
+
+function holdsForAll(
+  claim: Omit<Search, 'local' | 'connectionsLeft'>,
+  local: Side,
+  peers: readonly Side[],
+): boolean {
+  const search: Search = { ...claim, local: spanOf(local, local), connectionsLeft: CONNECTIONS_MAX };
+  // On most hosts the first connection disproves the claim, which spares sorting the peers.
+  if (!holdsForPeers(search, peers.slice(0, 1))) return false;
+
+  const sorted = sortedByIp(peers, ({ subnet }) => cidrBase(subnet));
+  return [...groupBy(sorted, ({ iface }) => iface).values()].every((behind) => holdsForPeers(search, behind));
+}
+
+/** Tests these sorted peers as one address span, which is split in half if the claim may be false for it. */
+function holdsForPeers(search: Search, peers: readonly Side[]): boolean {
   const [first] = peers;
   if (first === undefined) return false;
-  if (blocksSpan(search, spanOf(first, peers.at(-1) ?? first))) return true;
+  if (holdsForSpan(search, spanOf(first, peers.at(-1) ?? first))) return true;
   if (peers.length === 1) return false;
 
   const half = Math.floor(peers.length / 2);
-  return blocksPeers(search, peers.slice(0, half)) && blocksPeers(search, peers.slice(half));
+  return holdsForPeers(search, peers.slice(0, half)) && holdsForPeers(search, peers.slice(half));
 }
 
-function blocksSpan(search: Search, remote: Span): boolean {
-  const { local } = search;
-  return (['tcp', 'udp'] as const).every(
+function holdsForSpan(search: Search, remote: Span): boolean {
+  const { local, protocols } = search;
+  return protocols.every(
     (protocol) =>
-      blocksAllPorts(search, { protocol, client: local, server: remote }) &&
-      blocksAllPorts(search, { protocol, client: remote, server: local }),
+      holdsForPorts(search, { protocol, client: local, server: remote }) &&
+      holdsForPorts(search, { protocol, client: remote, server: local }),
   );
 }
 
-function blocksAllPorts(search: Search, connection: Connection): boolean {
-  const blocks = (port: number | null): boolean => blocksPort(search, connection, port);
-  // Two shortcuts avoid trying each port range: on an open host, the first port tried passes, and on most closed
-  // hosts, a packet is dropped whatever its port (null).
-  return blocks(PORT_MAX) && (blocks(null) || distinctPorts(search, connection).every(blocks));
+function holdsForPorts(search: Search, connection: Connection): boolean {
+  const holds = (port: number | null): boolean => {
+    search.connectionsLeft -= 1;
+    return search.connectionsLeft >= 0 && search.holds(packetsOf(connection, port, search.marks));
+  };
+  // Two shortcuts avoid trying each port range: usually the first port tried disproves the claim, or it holds
+  // whatever the packet's port (null).
+  return holds(PORT_MAX) && (holds(null) || distinctPorts(search, connection).every(holds));
 }
 
 /** One server port for each range of ports that the rules treat alike. */
@@ -112,20 +135,6 @@ function distinctPorts({ rules, marks }: Search, connection: Connection): readon
     .flatMap((value) => parsePorts(value) ?? []);
   const starts = new Set([1, ...ranges.flatMap(({ first, last }) => [first, last + 1])]);
   return [...starts].filter((port) => port >= 1 && port < PORT_MAX);
-}
-
-/** Whether one of the connection's packets is certainly dropped. Records that drop in the search. */
-function blocksPort(search: Search, connection: Connection, port: number | null): boolean {
-  search.connectionsLeft -= 1;
-  if (search.connectionsLeft < 0) return false;
-
-  for (const packet of packetsOf(connection, port, search.marks)) {
-    const drop = findDrops(search.rules, FORWARDING_HOOKS, packet).find(({ isCertain }) => isCertain);
-    if (drop === undefined) continue;
-    search.drops.set(drop.rule, drop);
-    return true;
-  }
-  return false;
 }
 
 /** The packets that a connection needs: the request, the reply, and for TCP the end of the handshake. */

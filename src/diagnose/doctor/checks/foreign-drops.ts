@@ -8,14 +8,14 @@ import type { Problem } from '../../../api/status.ts';
 import { sliceOf } from '../../../cluster/state/networks/named-network.ts';
 import { DOCKER_TABLE } from '../../../dataplane/firewall/inspection/docker-nftables.ts';
 import type { Ruleset } from '../../../dataplane/firewall/inspection/evaluator.ts';
+import { networkDrops } from '../../../dataplane/firewall/inspection/network-drops.ts';
 import {
   crossingDrops,
   deliberateDrops,
-  peerDrops,
   type ScopedDrop,
 } from '../../../dataplane/firewall/inspection/peer-drops.ts';
 import { ACCEPTED_MARKS, anyPodIn, containerIn } from '../../../dataplane/firewall/inspection/samples.ts';
-import { type Marks, type Side, totalBlock } from '../../../dataplane/firewall/inspection/total-block.ts';
+import type { Marks, Side } from '../../../dataplane/firewall/inspection/total-block.ts';
 import { holdersOf } from '../../../dataplane/networks/peer-slices.ts';
 import { groupBy } from '../../../lib/collections/group-by.ts';
 import { bridgeRanges } from '../../../lib/net/bridges.ts';
@@ -132,7 +132,7 @@ function dropsIn(ruleset: Ruleset, network: NetworkSides): readonly ScopedDrop[]
     const crossing = { ...marks, ...addresses, in: local.iface, out: iface };
     return [crossing, crossingDrops(ruleset, crossing, ['new'])] as const;
   });
-  return [...peerDrops(ruleset, new Map(examined)), ...totalBlock(ruleset, local, peers, marks)];
+  return networkDrops(ruleset, new Map(examined), local, peers, marks);
 }
 
 function sharedNetwork({ kernel, interface: external }: HostRecord, addresses: Addresses): NetworkSides {

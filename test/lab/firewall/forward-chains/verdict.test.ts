@@ -42,6 +42,7 @@ const REFERENCE = OLDEST_SUPPORTED;
 
 /** The chains on which a release was wrong. */
 const KNOWN: readonly Chain[] = [
+  { tool: 'nft', policy: 'drop', rules: [ESTABLISHED, { protocols: ['tcp'], verdict: 'accept' }] },
   { tool: 'nft', policy: 'drop', rules: [ESTABLISHED, PINGS] },
   {
     tool: 'nft',
@@ -54,6 +55,7 @@ interface Trial {
   readonly chain: Chain;
   readonly family: Family;
   readonly traffic: 'all' | 'some' | 'none';
+  readonly passesAllTcp: boolean;
   readonly errors: readonly string[];
 }
 
@@ -92,7 +94,7 @@ afterAll(async () => {
 });
 
 test.each([4, 6] as const)(
-  `over IPv%i, status has no error where all traffic passes, and one where no TCP or UDP does (seed ${SEED})`,
+  `over IPv%i, status has no error where all traffic or all TCP passes, and one where no TCP or UDP does (seed ${SEED})`,
   { timeout: TIMEOUT_MS },
   async (family) => {
     await awaitOpenTraffic(family);
@@ -102,7 +104,10 @@ test.each([4, 6] as const)(
     for (const chain of chains) own.push(await examine(chain, family));
     trials.push(...own);
 
-    const falseErrors = own.filter(({ traffic, errors }) => traffic === 'all' && errors.length > 0);
+    const falseErrors = own.filter(
+      ({ chain, traffic, passesAllTcp, errors }) =>
+        errors.length > 0 && (traffic === 'all' || (passesAllTcp && !hasUnevaluatedCondition(chain))),
+    );
     const missedErrors = own.filter(
       ({ chain, traffic, errors }) =>
         traffic === 'none' && !errors.includes('forwarding-blocked') && !hasUnevaluatedCondition(chain),
@@ -156,7 +161,8 @@ function examine(chain: Chain, family: Family): Promise<Trial> {
       ({ port, hasPassed }) => hasPassed || (port !== null && !unnamed.includes(port)),
     );
     const isClosed = !attempts.some(({ protocol, hasPassed }) => hasPassed && protocol !== 'icmp');
-    return { chain, family, errors, traffic: isOpen ? 'all' : isClosed ? 'none' : 'some' };
+    const passesAllTcp = attempts.every(({ protocol, hasPassed }) => hasPassed || protocol !== 'tcp');
+    return { chain, family, errors, passesAllTcp, traffic: isOpen ? 'all' : isClosed ? 'none' : 'some' };
   });
 }
 

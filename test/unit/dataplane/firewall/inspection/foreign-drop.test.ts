@@ -110,6 +110,10 @@ describe('deliberate rules', () => {
   const [B, C] = ['10.5.2.0/24', '10.5.3.0/24'];
   const PINGS = 'ip protocol icmp drop';
   const WEB_ONLY = [`ip saddr ${B} tcp dport 80 accept`, `ip saddr ${B} drop`];
+  const ALL_TCP = 'ip protocol tcp accept';
+  const OUTGOING_TCP = ['ct state established accept', `iifname "docker0" ${ALL_TCP}`];
+  const tcpWith = (range: string): readonly string[] =>
+    ['saddr', 'daddr'].map((end) => `ip ${end} ${range} ${ALL_TCP}`);
   const WARNING = 'warning forwarding-limited';
   const ERROR = 'error forwarding-blocked';
 
@@ -148,7 +152,12 @@ describe('deliberate rules', () => {
       own('drop', 'tcp dport @a accept', 'udp dport @b accept'),
       [B],
     ],
-    ['a policy beside an accept for all of TCP', own('drop', 'ip protocol tcp accept'), [B]],
+    ['a policy beside an accept for TCP in one direction', own('drop', ...OUTGOING_TCP), [B]],
+    ['a policy beside an accept for TCP with one peer', own('drop', ...tcpWith(B)), [B, C]],
+    ['a policy beside an accept for TCP with one container', own('drop', ...tcpWith('10.5.1.2')), [B]],
+    ['a policy beside an accept for all but one port', own('drop', 'tcp dport 25 drop', ALL_TCP), [B]],
+    ['a policy beside a blocklist and an accept for TCP', own('drop', 'ip saddr @bad drop', ALL_TCP), [B]],
+    ["firewalld's final reject behind an accept for TCP", firewalld(ALL_TCP), [B]],
     ['a last rule beside an accept for one peer', own('accept', `ip saddr ${B} accept`, 'drop'), [B, C]],
     ['a drop on the bridge', own('accept', 'tcp dport 80 accept', 'oifname "docker0" drop'), [B]],
     ['a drop of the whole network', own('accept', 'tcp dport 80 accept', 'ip saddr 10.5.0.0/16 drop'), [B]],
@@ -239,6 +248,23 @@ describe('deliberate rules', () => {
   test.each(['NOTRACK', 'CT --notrack'])("iptables' %s makes packets untracked too", (target) => {
     const saved = `*raw\n:PREROUTING ACCEPT [0:0]\n-A PREROUTING -d 10.5.0.0/16 -j ${target}\nCOMMIT\n`;
     expect(problem(own('drop', UNTRACKED, ICMP), saved)).toBeNull();
+  });
+
+  test.each([
+    ['a policy behind an accept for all of TCP', own('drop', ALL_TCP), [B, C]],
+    ['a policy behind an accept for all TCP ports', own('drop', 'tcp dport 1-65535 accept'), [B]],
+    [
+      'a last rule behind accepts for TCP with each peer',
+      own('accept', ...tcpWith(B), ...tcpWith(C), 'drop'),
+      [B, C],
+    ],
+  ])('%s is no error', (_, nft, peers) => {
+    expect(codes(nft, peers)).toEqual(['warning allowed-source-blocked', WARNING]);
+  });
+
+  test('a chain that passes all of TCP does not hide another one that blocks a direction', () => {
+    const oneWay = own('accept', 'oifname "docker0" ct state new drop').replace('inet filter', 'ip late');
+    expect(codes(`${own('drop', ALL_TCP)}\n${oneWay}`, [B])).toEqual([ERROR, WARNING]);
   });
 
   test('a rule for an only peer does not hide the policy behind it', () => {
