@@ -510,6 +510,7 @@ export const PIECES: readonly Piece[] = [
       'lab/scenarios/dial-out-hosts': ['lab/scenarios/behind-nat'],
       'lab/scenarios/disk-faults': ['lab/scenarios/operations'],
       'lab/scenarios/dropped-pings': ['lab/scenarios/path-proofs'],
+      'lab/scenarios/ping-only-paths': ['unit/dataplane/paths/udp-check'],
       'lab/scenarios/exhaustion': [
         'lab/scenarios/cluster-changes',
         'integration/agent/operations/cluster/leases',
@@ -579,7 +580,7 @@ export const PIECES: readonly Piece[] = [
   {
     name: 'forward-chains',
     description:
-      'the verdict of status against real packets, under 400 fresh forward chains instead of 32 fixed ones',
+      'the verdict of status against real packets, under 440 fresh forward and output chains instead of 35',
     files: ['lab/firewall/forward-chains/'],
     needs: ['need_lab'],
   },

@@ -46,7 +46,7 @@ export const PATH_MISTAKES: readonly PathMistake[] = [
   {
     name: 'a restart forgets how long packets may be',
     file: 'path-table.js',
-    find: 'route?.kind === setup.kind ? route.mtu : null',
+    find: 'inherited?.kind === setup.kind ? inherited.mtu : null',
     replace: 'null',
   },
   {

@@ -35,6 +35,7 @@ import { DiskFault } from './disk-fault.ts';
 import { DiskRecovery } from './disk-recovery.ts';
 import type { Querier } from './queries/query-host.ts';
 import { startReplicaParts } from './replica-parts.ts';
+import { UdpSilenceCheck } from './udp-silence-check.ts';
 
 export interface ClusterMemberOptions {
   readonly network: HostNetwork;
@@ -107,6 +108,7 @@ export class ClusterMember implements Querier {
     );
     this.bondRecords = new BondRecords(dataPlane, this, member.membership, dataDir);
     this.bondAnnouncer = this.#parts.add(new BondAnnouncer(network, this, this.bondRecords, log));
+    this.#parts.add(new UdpSilenceCheck(network, this));
 
     this.#parts.add(this.#replicaParts);
     this.#parts.add({ close: () => this.#damagedDatabase?.close() });

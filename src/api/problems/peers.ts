@@ -1,10 +1,11 @@
 /** Problems of the paths to other hosts. */
 
 import { shortList } from '../../lib/errors.ts';
+import { type Cidr, toCidr } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily, toIp } from '../../lib/net/ip.ts';
 import type { Traits } from '../status.ts';
 import { openPort } from './closed-ports.ts';
-import { define, defineForRaft } from './definition.ts';
+import { define, defineForRaft, list } from './definition.ts';
 import {
   describePeerFault,
   ENCRYPT,
@@ -15,7 +16,7 @@ import {
   type PeerFault,
 } from './peer-fault.ts';
 import { OUTSIDE_HOSTS } from './restored-hosts.ts';
-import { IN_NET_CONF, isKubernetes } from './runtime-terms.ts';
+import { IN_NET_CONF, isKubernetes, type PlatformTerms } from './runtime-terms.ts';
 
 const VXLAN = { name: 'VXLAN', port: 8472 };
 const [ADDRESS, PRIVATE_ADDRESS] = [toIp('192.0.2.7'), toIp('10.0.0.7')];
@@ -73,6 +74,31 @@ function spareTunnelDead(port: number) {
       `The tunnel to ${name} carries no packets${inParentheses(reason)}, so there is no fallback if the direct path fails.`,
     fix: ({ port }) => `${openPort(`UDP port ${port} on both hosts and in between`, ['the other host'])}.`,
   });
+}
+
+export interface PingOnlyPaths {
+  readonly names: readonly string[];
+  /** The container networks of the address families concerned. */
+  readonly ranges: readonly Cidr[];
+  /** True if the tunnel has replaced the direct path; false if no path passes more than pings. */
+  readonly isBypassed: boolean;
+  /** Whether `Fallback` can turn the tunnel off. */
+  readonly isFallbackOptional: boolean;
+}
+
+const PING_ONLY = { names: ['db-1'], ranges: [toCidr('10.5.0.0/16')], isFallbackOptional: true };
+
+function pingOnlyAdvice(
+  { ranges, isBypassed, isFallbackOptional }: PingOnlyPaths,
+  terms: PlatformTerms,
+): string {
+  const admit = `Admit all protocols from ${list(ranges)} in the security group or filter between the hosts.`;
+  if (!isBypassed) return `${admit} If it admits the ports that your containers need, nothing has to change.`;
+  if (!isFallbackOptional) return admit;
+  const turnOff = isKubernetes(terms)
+    ? `set "Fallback": "none" ${IN_NET_CONF}`
+    : 'run "tsflannel config set Backend.Fallback=none"';
+  return `${admit} If it is meant to limit the containers' ports, turn the fallback off instead: ${turnOff}.`;
 }
 
 function publicIpOption(ip: Ip): string {
@@ -187,6 +213,20 @@ export const PEER_PROBLEMS = {
       `The direct path to ${name} carries no container traffic, although that host is on the same L2${inParentheses(reason)}.`,
     fix: () =>
       'Turn off the source/destination check (port security, allowed addresses) of both hosts in the cloud or hypervisor, and look for a firewall between them. Meanwhile the tunnel is used.',
+  }),
+  // Advisory, because containers connect through the tunnel, or the filter may admit the ports that they need.
+  'path-passes-only-pings': define<PingOnlyPaths>({
+    title: 'Path passes only pings',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D05',
+    examples: [true, false].map((isBypassed) => ({ ...PING_ONLY, isBypassed })),
+    peers: ({ names }) => names,
+    text: ({ names, isBypassed }) =>
+      isBypassed
+        ? `The direct path to ${list(names)} passes pings, but a filter drops its UDP probes. Containers use the tunnel, which bypasses that filter.`
+        : `Pings reach ${list(names)}, but no path passes the UDP probes, so connections between containers may fail.`,
+    fix: pingOnlyAdvice,
   }),
   'vxlan-dead': spareTunnelDead(8472),
   'wireguard-dead': spareTunnelDead(51_820),

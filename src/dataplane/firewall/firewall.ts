@@ -73,6 +73,8 @@ export interface Protection {
   readonly failures: readonly Problem[];
   /** The failure that concerns the isolation or the restrictions of named networks; null if there is none. */
   readonly networkRulesFailure: Problem | null;
+  /** Set if the kernel has refused the rule that hands agent probes to the agent. */
+  readonly lacksAgentProbes?: true;
   /** From this `performance.now` time on, `apply` tries the refused rules again. Infinite if there are none. */
   readonly retryAtMs: number;
 }

@@ -458,6 +458,7 @@ export class HostFirewall implements Firewall {
         closedNetworks,
         failures: failures.problems,
         networkRulesFailure: isolation.failure,
+        ...(results.some(({ lacksAgentProbes }) => lacksAgentProbes) && { lacksAgentProbes: true }),
       },
       problems: distinct(results.flatMap(({ problems }) => problems)),
       forwardable,

@@ -36,8 +36,8 @@ const REPEAT_MS = 600_000;
 
 /** The part of observed.json that concerns peers. */
 export interface MacStore {
-  readObserved(): Promise<Pick<Observations, 'varyingPeers'>>;
-  storeObserved(changes: Pick<Observations, 'varyingPeers'>): Promise<void>;
+  readObserved(): Promise<Pick<Observations, 'varyingPeers' | 'pingOnly'>>;
+  storeObserved(changes: Partial<Pick<Observations, 'varyingPeers' | 'pingOnly'>>): Promise<void>;
 }
 
 export class PeerMacs {

@@ -1,8 +1,8 @@
 /**
- * Agent probes verify the paths on which pings get no reply. They are UDP packets with the addresses and the
- * route of a ping. tsflannel's main nftables table hands them to the agent after the source check, and before
- * the host's own firewall sees them. That firewall's input rules do not apply to containers' forwarded
- * packets, so they must not decide whether a path works.
+ * Agent probes show that a path passes more than pings, and verify the paths on which pings get no reply. They are UDP
+ * packets with the addresses and the route of a ping. tsflannel's main nftables table hands them to the agent after the
+ * source check, and before the host's own firewall sees them. That firewall's input rules do not apply to containers'
+ * forwarded packets, so they must not decide whether a path works.
  *
  * This class sends them, replies to those of peers, and passes replies on.
  */
@@ -13,7 +13,12 @@ import type { UdpSender } from '../../linux/icmp/probe-socket.ts';
 import { KernelError } from '../../linux/kernel.ts';
 import { AGENT_PROBES, PROBE_ROUTING, type ProbeRouting } from '../../linux/probes/probe-routing.ts';
 import type { System } from '../../linux/system.ts';
-import { type AgentProbe, decodeAgentProbe, encodeAgentProbe } from './agent-probe-codec.ts';
+import {
+  type AgentProbe,
+  decodeAgentProbe,
+  encodeAgentProbe,
+  type ReceivedAgentProbe,
+} from './agent-probe-codec.ts';
 
 /** The limit for replies to one peer, which is twice what its `ProbeBudget` allows it to send. */
 const REPLY_RATE = { burst: 120, intervalMs: 25, keysMax: 4_096 } as const;
@@ -42,16 +47,20 @@ export function agentProbeSockets(
 
 export class AgentProbes implements Disposable {
   readonly #sockets: AgentProbeSockets;
-  readonly #onReply: (reply: AgentProbe) => void;
+  readonly #onReply: (reply: ReceivedAgentProbe) => void;
   readonly #listener: { close(): void } | null;
-  /** The sockets for sending, by source address and port. They are opened on first use, so most hosts have none. */
+  /** The sockets for sending, by source address and port. They are opened on first use. */
   readonly #senders = new Map<string, UdpSender>();
   readonly #replies = new TokenBuckets(REPLY_RATE);
+  /** The peers to which the last packet has not left, by port. */
+  readonly #refused = new Map(
+    Object.values(PROBE_ROUTING).map(({ port }) => [port as number, new Set<Ip>()]),
+  );
   #sources: readonly Ip[] = [];
   #peers: ReadonlySet<Ip> = new Set();
 
   /** The nonce of a reply is valid during the call of `onReply` only. */
-  constructor(sockets: AgentProbeSockets, onReply: (reply: AgentProbe) => void) {
+  constructor(sockets: AgentProbeSockets, onReply: (reply: ReceivedAgentProbe) => void) {
     this.#sockets = sockets;
     this.#onReply = onReply;
     this.#listener = sockets.listen((packet) => this.#receive(packet));
@@ -63,11 +72,12 @@ export class AgentProbes implements Disposable {
 
   /**
    * Whether agent probes can be used with this routing: this host listens for them, and its own firewall did not drop
-   * the last one sent.
+   * the last one sent to this peer.
    */
   worksOn(routing: ProbeRouting, peer: Ip): boolean {
     const source = this.#sourceFor(peer);
-    return this.isListening && source !== undefined && this.#sender(source, routing)?.isFiltered === false;
+    const canSend = source !== undefined && this.#sender(source, routing) !== null;
+    return this.isListening && canSend && !this.#refused.get(routing.port)?.has(peer);
   }
 
   /** Sets the base addresses of this host's subnets, and those of its peers. */
@@ -75,6 +85,8 @@ export class AgentProbes implements Disposable {
     if (this.#sources.some((source) => !sources.includes(source))) this.#closeSenders();
     this.#sources = sources;
     this.#peers = new Set(peers);
+    for (const refused of this.#refused.values())
+      for (const peer of refused) if (!this.#peers.has(peer)) refused.delete(peer);
   }
 
   /** Sends a probe or a reply, and returns whether the packet has left. */
@@ -83,7 +95,11 @@ export class AgentProbes implements Disposable {
     if (from === undefined || !this.isListening) return false;
     const payload = encodeAgentProbe(ipFamily(to), probe);
     const message = writeUdp({ from, fromPort: AGENT_PROBES.sourcePort, to, toPort: routing.port, payload });
-    return this.#sender(from, routing)?.send(to, message) ?? false;
+    const sender = this.#sender(from, routing);
+    const hasLeft = sender?.send(to, message) ?? false;
+    if (sender?.isFiltered) this.#refused.get(routing.port)?.add(to);
+    else this.#refused.get(routing.port)?.delete(to);
+    return hasLeft;
   }
 
   [Symbol.dispose](): void {
@@ -98,9 +114,15 @@ export class AgentProbes implements Disposable {
     const probe = decodeAgentProbe(ipFamily(from), payload);
     const routing = Object.values(PROBE_ROUTING).find(({ port }) => port === toPort);
     if (probe === null || routing === undefined) return;
-    if (probe.isReply) this.#onReply(probe);
-    else if (this.#replies.tryTake(from, performance.now()))
-      this.send(from, routing, { ...probe, isReply: true });
+    if (probe.type !== 'request') this.#onReply(probe);
+    else if (this.#replies.tryTake(from, performance.now())) this.#reply(from, routing, probe);
+  }
+
+  /** Replies to a probe. A direct reply that cannot leave is reported, or the peer would blame the path for its loss. */
+  #reply(to: Ip, routing: ProbeRouting, probe: AgentProbe): void {
+    const hasLeft = this.send(to, routing, { ...probe, type: 'reply' });
+    if (!hasLeft && routing === PROBE_ROUTING.direct)
+      this.send(to, PROBE_ROUTING.tunnel, { ...probe, type: 'refusal', length: 0 });
   }
 
   #sourceFor(peer: Ip): Ip | undefined {

@@ -76,9 +76,12 @@ export interface PathTarget {
  * process, or by flannel if this host is taken over from it.
  */
 export interface InheritedPath {
-  readonly kind: PathKind;
+  /** The route's path; null if there is no route. */
+  readonly kind: PathKind | null;
   /** The route's MTU; null if it has none of its own. */
   readonly mtu: number | null;
+  /** True if the earlier process has found that the direct path passes only pings. */
+  readonly isDirectRuledOut?: boolean;
 }
 
 /** The selected path and the MTUs for one subnet of a peer, from which `render` computes the routes. */

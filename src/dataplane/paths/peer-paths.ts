@@ -38,11 +38,14 @@ import { type ProbedPath, type ProbedPeer, pathOf } from './path-table.ts';
 import { Activity, ALL_BUSY_SUBNETS_MAX } from './probe-rate.ts';
 import { type OpenProbeSocket, type ProbeCounters, Prober } from './prober.ts';
 import { RouteLookup } from './route-lookup.ts';
+import { upPaths } from './udp-check.ts';
 
 /** The interval at which the packet counters are read. */
 const ACTIVITY_MS = 1_000;
 /** How long a new peer may leave probes unanswered, because its agent gets a lease before it sets up the kernel. */
 const START_MS = 15_000;
+const ONLY_PINGS =
+  "a filter drops the UDP probe: admit the containers' range in it, or turn the fallback off if it is meant to limit their ports";
 
 export interface PeerPathsOptions {
   readonly kernel: Kernel;
@@ -57,6 +60,10 @@ export interface PeerPathsOptions {
   readonly carried: () => ReadonlyMap<Cidr, bigint> | null;
   /** Called when a path's state or reason has changed, but neither the selected path nor an MTU. */
   readonly onStateChange: () => void;
+  /** Returns the subnets that an earlier process had in `ruledOut`. */
+  readonly readRuledOut?: () => Promise<readonly Cidr[]>;
+  /** Whether the firewall cannot hand agent probes to this agent, as without the kernel module nft_log. */
+  readonly lacksAgentProbeRule?: () => boolean;
   readonly open?: OpenProbeSocket;
   readonly agentProbeSockets?: AgentProbeSockets | undefined;
 }
@@ -73,6 +80,14 @@ export interface PeerPath extends SelectedPath, Pick<PathSelection, 'reason'> {
 export interface DetailedPath extends PeerPath {
   /** What is known of each path in the peer's list. */
   readonly byKind: ByKind<PathStatus>;
+}
+
+/** A subnet whose paths pass pings, while none has had a UDP reply for a while. */
+export interface SilentPaths {
+  /** The paths that pass pings. */
+  readonly kinds: readonly PathKind[];
+  /** The `performance.now` time of the last UDP probe that got no reply. */
+  readonly lastMs: number;
 }
 
 export class PeerPaths implements AsyncDisposable {
@@ -100,6 +115,7 @@ export class PeerPaths implements AsyncDisposable {
   #inherited: Map<Cidr, InheritedPath> | null = null;
   readonly #current = new Map<Cidr, PeerPath>();
   #unprobed: ReadonlySet<PathId> = new Set();
+  #hasTargets = false;
   #switches = 0;
   /** True if `detailed` has seen a path change before the prober reported the change. */
   #hasUnreportedChange = false;
@@ -122,7 +138,13 @@ export class PeerPaths implements AsyncDisposable {
   }
 
   get agentProbes(): Pick<AgentProbes, 'isListening' | 'worksOn'> | null {
-    return this.#prober.agentProbes;
+    const probes = this.#prober.agentProbes;
+    return (
+      probes && {
+        isListening: probes.isListening,
+        worksOn: (routing, peer) => !this.#options.lacksAgentProbeRule?.() && probes.worksOn(routing, peer),
+      }
+    );
   }
 
   /** The number of changes from one path to another since the start. */
@@ -173,13 +195,35 @@ export class PeerPaths implements AsyncDisposable {
     return dead;
   }
 
+  /** The subnets whose direct path is known to pass only pings; null until those of an earlier process have been read. */
+  get ruledOut(): readonly Cidr[] | null {
+    if (!this.#hasTargets) return null;
+    const peers = [...this.#prober.peers];
+    return peers.flatMap(([subnet, peer]) => (pathOf(peer, 'direct')?.udp.isRuledOut ? subnet : []));
+  }
+
+  /** Whether the direct path to a subnet is up, and passes only pings. */
+  passesOnlyPings(subnet: Cidr): boolean {
+    const [best] = upPaths(this.#prober.peers.get(subnet)?.paths ?? []);
+    return best?.udp.isRuledOut === true;
+  }
+
+  /** The state of a subnet that responds only to pings; null for any other. */
+  silentPaths(subnet: Cidr): SilentPaths | null {
+    const paths = upPaths(this.#prober.peers.get(subnet)?.paths ?? []);
+    const lastMs = paths[0]?.udp.silentAtMs ?? null;
+    return lastMs === null ? null : { kinds: paths.map(({ kind }) => kind), lastMs };
+  }
+
   /** The selected paths, each with what is known now of all paths to the peer. */
   get detailed(): ReadonlyMap<Cidr, DetailedPath> {
     if (this.#refresh()) this.#hasUnreportedChange = true;
     const details = new Map<Cidr, DetailedPath>();
     for (const [subnet, { paths }] of this.#prober.peers) {
       const path = this.#current.get(subnet);
-      const byKind = Object.fromEntries(paths.map((each) => [each.kind, pathStatus(each)]));
+      const byKind = Object.fromEntries(
+        paths.map((each) => [each.kind, pathStatus(each, each.kind === path?.kind)]),
+      );
       if (path !== undefined) details.set(subnet, { ...path, byKind });
     }
     return details;
@@ -189,7 +233,7 @@ export class PeerPaths implements AsyncDisposable {
    * Whether a path to a subnet has failed, and no other path works. Cheaper than `detailed`, which visits every peer.
    */
   isCutOff(subnet: Cidr): boolean {
-    const states = this.#prober.peers.get(subnet)?.paths.map((path) => pathStatus(path).state) ?? [];
+    const states = this.#prober.peers.get(subnet)?.paths.map((path) => pathStatus(path, true).state) ?? [];
     return states.includes('dead') && !states.includes('proven');
   }
 
@@ -285,6 +329,7 @@ export class PeerPaths implements AsyncDisposable {
     );
     const subnets = own === null ? [] : FAMILIES.flatMap((family) => subnetOf(own, family) ?? []);
     this.#prober.setTargets(subnets.map(cidrBase), targets, this.#inherited);
+    this.#hasTargets = true;
     for (const subnet of this.#current.keys())
       if (!this.#prober.peers.has(subnet)) this.#current.delete(subnet);
     // A peer that leaves and comes back counts as new, and does not inherit its old route again.
@@ -302,7 +347,7 @@ export class PeerPaths implements AsyncDisposable {
   }
 
   async #readInherited(sides: readonly LeaseSide[]): Promise<Map<Cidr, InheritedPath>> {
-    const { kernel, adoptFlannel } = this.#options;
+    const { kernel, adoptFlannel, readRuledOut } = this.#options;
     const { routes, links } = await kernel.read();
     const found = new Map<Cidr, InheritedPath>(
       routes
@@ -316,6 +361,8 @@ export class PeerPaths implements AsyncDisposable {
       const route = await kernel.lookup(cidrBase(subnet));
       if (route?.gateway === publicIp) found.set(subnet, { kind: 'direct', mtu: null });
     }
+    for (const subnet of (await readRuledOut?.()) ?? [])
+      found.set(subnet, { kind: null, mtu: null, ...found.get(subnet), isDirectRuledOut: true });
     return found;
   }
 
@@ -378,7 +425,8 @@ const directHops = cached((results: RouteLookup['results']): ReadonlySet<Ip> => 
   return hops;
 });
 
-function pathStatus({ setup, evidence, mtu }: ProbedPath): PathStatus {
+/** A path's status. One that passes only pings is `dead`, unless it is in use for lack of a better one. */
+function pathStatus({ setup, evidence, udp, mtu }: ProbedPath, isUsed: boolean): PathStatus {
   if (!setup.possible)
     return { state: 'impossible', rttMs: null, loss: null, mtu: null, reason: setup.reason };
   const { state, rttMs, loss, everAnswered } = evidence;
@@ -394,6 +442,7 @@ function pathStatus({ setup, evidence, mtu }: ProbedPath): PathStatus {
     case 'dead':
       return { state, ...known, reason: everAnswered ? 'it stopped responding' : 'it has never responded' };
     case 'up': {
+      if (udp.isRuledOut && !isUsed) return { state: 'dead', ...known, reason: ONLY_PINGS };
       const less = mtu.mtu < setup.mtu;
       return {
         state: 'proven',

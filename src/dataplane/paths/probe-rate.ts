@@ -9,6 +9,7 @@ import { isPreferred } from '../../api/path-kinds.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Evidence } from './evidence.ts';
 import { hasFailed, type KnownPath, type PathSelection } from './path-selection.ts';
+import { upPaths } from './udp-check.ts';
 
 /** With up to this many peer subnets, all are probed at the rate for busy peers, so packets need not be counted. */
 export const ALL_BUSY_SUBNETS_MAX = 12;
@@ -43,6 +44,13 @@ const IDLE_UNUSED_MS = 5 * MINUTE;
 const FULL_LENGTH_USED_MS = 4 * SECOND;
 const FULL_LENGTH_UNUSED_MS = 30 * SECOND;
 const FULL_LENGTH_IDLE_MS = 15 * MINUTE;
+/** The probe interval of a path that seems to pass only pings. Each of these probes begins a round of its `UdpCheck`. */
+const UDP_SUSPECT_MS = 250;
+/** The least time between two other rounds, for a busy peer and for an idle one. */
+const UDP_ROUND_MS = 4 * SECOND;
+const UDP_ROUND_IDLE_MS = 15 * MINUTE;
+/** The most agent probes of such rounds to all busy peers together: half of what refills the budget's reserve. */
+const UDP_PROBES_PER_SECOND = 2.5;
 
 export interface ProbeInterval {
   readonly everyMs: number;
@@ -60,12 +68,14 @@ interface PeerState {
 
 /** The interval between two short probes on a path. `addedMs` is when its probing began or last started over. */
 export function probeInterval(
-  { kind, evidence: own, addedMs }: KnownPath & { readonly addedMs: number },
+  { kind, evidence: own, udp, addedMs }: KnownPath & { readonly addedMs: number },
   { paths, selection, busy }: PeerState,
   nowMs: number,
 ): ProbeInterval {
   const isNew = own.state === 'unknown' || (!own.everAnswered && nowMs - addedMs < NEW_FOR_MS);
   if (isNew) return urgent(own.lossesInRow < NEW_QUICK_PROBES ? NEW_MS : NEW_SLOW_MS);
+  if (busy && udp.isSuspect && !isSuspect(own) && upPaths(paths)[0]?.kind === kind)
+    return urgent(UDP_SUSPECT_MS);
   const used = paths.find((path) => path.kind === selection.kind);
   if (used === undefined || used.kind === kind) {
     if (isSuspect(own)) return urgent(busy ? SUSPECT_MS : REPLACEMENT_MS);
@@ -79,13 +89,19 @@ export function probeInterval(
   if (used.evidence.state === 'dead')
     return regular(isLongDead(used.evidence, nowMs) ? USED_MS : REPLACEMENT_MS);
   const isReturning = own.state === 'up' && isPreferred(kind, used.kind) && hasFailed(selection, kind);
-  return regular(isReturning ? RETURNING_MS : UNUSED_MS);
+  return regular(isReturning && !udp.isRuledOut ? RETURNING_MS : UNUSED_MS);
 }
 
 /** The interval between two probes of full length on one path; each goes out together with a short one. */
 export function fullLengthIntervalMs(used: boolean, busy: boolean): number {
   if (!busy) return FULL_LENGTH_IDLE_MS;
   return used ? FULL_LENGTH_USED_MS : FULL_LENGTH_UNUSED_MS;
+}
+
+/** The least time between two rounds of `probes` agent probes each, on a path that is not suspect. */
+export function udpRoundIntervalMs(probes: number, busy: boolean, busyPeers: number): number {
+  if (!busy) return UDP_ROUND_IDLE_MS;
+  return Math.max(UDP_ROUND_MS, (probes * busyPeers * SECOND) / UDP_PROBES_PER_SECOND);
 }
 
 /** Whether the path has just stopped responding, and is not known to be dead yet. */
@@ -135,19 +151,23 @@ const PROBES_PER_SECOND = 20;
 export const REGULAR_PER_SECOND = 15;
 const REGULAR_BURST = 10;
 /**
- * Urgent and patient probes may take a token of regular probes only while this many are left, because regular probes
+ * Other probes may take a token of regular probes only while this many are left, because regular probes
  * are needed to detect the next path that fails.
  */
 const REGULAR_KEPT = 6;
 /** The most tokens in the reserve for urgent probes: enough for a handful of paths that stop responding at once. */
 const RESERVE = 50;
 
-/** A probe's priority under the rate limit. A `patient` probe, such as one of an MTU search, can wait indefinitely. */
-export type ProbeNeed = 'urgent' | 'regular' | 'patient';
+/**
+ * A probe's priority under the rate limit. An `extra` probe goes along with a regular one, and must not delay the others.
+ * A `patient` probe, such as one of an MTU search, can wait indefinitely.
+ */
+export type ProbeNeed = 'urgent' | 'regular' | 'extra' | 'patient';
 
 /** How many tokens the reserve must hold before a probe may take one. Patient probes need a nearly full reserve. */
 const RESERVE_NEEDED: Readonly<Record<ProbeNeed, number>> = {
   urgent: 1,
+  extra: RESERVE - 16,
   patient: RESERVE - 4,
   regular: Number.POSITIVE_INFINITY,
 };

@@ -100,7 +100,7 @@ export const KERNEL_TARGETS: readonly Target[] = [
   }),
   throwing(
     'agent probe',
-    [encodeAgentProbe(4, { isReply: false, sequence: 3, nonce: Buffer.alloc(16, 9), length: 84 })],
+    [encodeAgentProbe(4, { type: 'request', sequence: 3, nonce: Buffer.alloc(16, 9), length: 84 })],
     (input) => decodeAgentProbe(4, input),
     [],
   ),

@@ -52,6 +52,7 @@ async function afterFirstPass() {
         counted: [],
         options,
       }),
+      ruledOut: () => null,
       updateRoutes: () => undefined,
       settleRoutes: async () => undefined,
       hasAgentProbes: () => false,

@@ -6,6 +6,7 @@
 
 import { MEMBERS_MAX } from '../../../config/limits.ts';
 import { StateFile, type StateFormat } from '../../../lib/files/state-file.ts';
+import type { Cidr } from '../../../lib/net/cidr.ts';
 import { FAMILIES, type Ip } from '../../../lib/net/ip.ts';
 import {
   boolean,
@@ -49,6 +50,8 @@ export interface Observations {
   readonly 4: Observed;
   readonly 6: Observed;
   readonly varyingPeers: readonly VaryingPeer[];
+  /** The peers' subnets whose direct path passes only pings. */
+  readonly pingOnly?: readonly Cidr[];
 }
 
 export const NOTHING_OBSERVED: Observed = { baseline: null, docker: null };
@@ -67,6 +70,8 @@ const observedFile = openObject({
   varyingPeers: optional(
     list(openObject({ address: ip, isCertain: boolean }), FAMILIES.length * MEMBERS_MAX),
   ),
+  // A host that moves to another subnet holds two in each family.
+  pingOnly: optional(list(cidr, 2 * FAMILIES.length * MEMBERS_MAX)),
 });
 const FORMAT: StateFormat<Parsed<typeof observedFile>> = {
   schema: observedFile,
@@ -79,14 +84,14 @@ const FORMAT: StateFormat<Parsed<typeof observedFile>> = {
 /** Reads observed.json. A file that is missing, malformed or older than the last boot counts as empty. */
 export async function readObserved(path: string, bootId: string): Promise<Observations> {
   const file = await new StateFile(path, FORMAT).readOfBoot(bootId);
-  if (file === null) return { 4: NOTHING_OBSERVED, 6: NOTHING_OBSERVED, varyingPeers: [] };
-  return { 4: file[4], 6: file[6], varyingPeers: file.varyingPeers ?? [] };
+  if (file === null) return { 4: NOTHING_OBSERVED, 6: NOTHING_OBSERVED, varyingPeers: [], pingOnly: [] };
+  return { 4: file[4], 6: file[6], varyingPeers: file.varyingPeers ?? [], pingOnly: file.pingOnly ?? [] };
 }
 
 /** Writes observed.json, or removes it if nothing is observed. */
 export async function writeObserved(path: string, bootId: string, all: Observations): Promise<void> {
   const hasFamily = FAMILIES.some((f) => all[f].baseline || all[f].docker || all[f].closed);
-  const isNeeded = hasFamily || all.varyingPeers.length > 0;
+  const isNeeded = hasFamily || all.varyingPeers.length > 0 || Boolean(all.pingOnly?.length);
   await new StateFile(path, FORMAT).write(
     isNeeded ? { formatVersion: FORMAT_VERSION, bootId, ...all } : null,
   );

@@ -33,7 +33,7 @@ export class Records {
    * left to restore.
    */
   async removeUnneeded(): Promise<void> {
-    await this.storeObserved({ varyingPeers: [] });
+    await this.storeObserved({ varyingPeers: [], pingOnly: [] });
     const { sysctls, filters } = await this.readFound();
     if (Object.keys({ ...sysctls, ...filters }).length === 0) await removeFound(this.#foundFile);
   }

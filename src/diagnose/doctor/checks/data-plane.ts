@@ -73,7 +73,12 @@ export function evaluateDirect({ agent, kernel }: HostRecord): Verdict {
   const uplink = links.find(({ name }) => name === agent.status.node.iface);
   // A VPN or a point-to-point link is no L2. It carries only its own addresses, so the tunnel is the normal path.
   if (isVpn(uplink) || uplink?.mac === null) return [];
-  return deadPaths(agent.status, 'direct').map((facts) => problem('direct-dead', facts));
+  const pingOnly = agent.status.problems.flatMap(({ code, peers = [] }) =>
+    code === 'path-passes-only-pings' ? peers : [],
+  );
+  return deadPaths(agent.status, 'direct')
+    .filter(({ name }) => !pingOnly.includes(name))
+    .map((facts) => problem('direct-dead', facts));
 }
 
 export function evaluateTunnels({ agent, snapshot }: HostRecord): Verdict {

@@ -23,7 +23,7 @@ async function start(): Promise<void> {
     },
     {
       readObserved: async () => ({ varyingPeers: stored }),
-      storeObserved: async ({ varyingPeers: peers }) => {
+      storeObserved: async ({ varyingPeers: peers = [] }) => {
         stored = peers;
       },
     },

@@ -1,5 +1,6 @@
 /** Two probers on a fake network, whose kernels ignore pings. */
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { decodeAgentProbe } from '../../../../src/dataplane/paths/agent-probe-codec.ts';
 import { Evidence } from '../../../../src/dataplane/paths/evidence.ts';
 import { Prober } from '../../../../src/dataplane/paths/prober.ts';
 import { type Cidr, cidrBase, toCidr } from '../../../../src/lib/net/cidr.ts';
@@ -12,6 +13,8 @@ const B = toCidr('10.5.2.0/24');
 const listeners = new Map<Ip, (packet: Buffer) => void>();
 /** What the network makes of a packet; null drops it. */
 let carry: (datagram: Datagram) => Datagram | null;
+/** Whether the sender's own firewall refuses a packet. */
+let isRefused: (datagram: Datagram) => boolean;
 let sent: Datagram[];
 let a: Prober;
 let b: Prober;
@@ -36,6 +39,7 @@ function startProber(own: Cidr, peer: Cidr): Prober {
         send(to, udp) {
           const ports = { fromPort: udp.readUInt16BE(0), toPort: udp.readUInt16BE(2) };
           const datagram = { from, to, ...ports, payload: udp.subarray(8) };
+          if (isRefused(datagram)) return false;
           sent.push(datagram);
           setTimeout(() => deliver(carry(datagram)), 1);
           return true;
@@ -52,6 +56,7 @@ function startProber(own: Cidr, peer: Cidr): Prober {
 beforeEach(() => {
   vi.useFakeTimers();
   sent = [];
+  isRefused = () => false;
   carry = (datagram) => datagram;
   a = startProber(A, B);
   b = startProber(B, A);
@@ -88,7 +93,7 @@ test("a path is kept, and is not down, while the peer's agent is stopped", () =>
 
 test.each<[string, (payload: Buffer) => Buffer]>([
   ['another magic number', (payload) => payload.fill(0, 0, 1)],
-  ['an unknown type', (payload) => payload.fill(3, 4, 5)],
+  ['an unknown type', (payload) => payload.fill(4, 4, 5)],
   ['another nonce', (payload) => payload.fill(0, 8)],
   ['too few bytes', (payload) => payload.subarray(0, 7)],
 ])('packets with %s verify no path', (_, change) => {
@@ -104,6 +109,13 @@ test('replies go only to peers, and at a limited rate', () => {
   expect(sent).toHaveLength(0);
   for (let count = 0; count < 1_000; count++) deliver(request);
   expect(sent).toHaveLength(120);
+});
+
+test('a direct reply that cannot leave is reported through the tunnel, and verifies no path', () => {
+  isRefused = (datagram) => isDirect(datagram) && datagram.from === cidrBase(B);
+  expect(selectionLater()).toMatchObject({ kind: 'vxlan', state: 'vxlan' });
+  const refusals = sent.filter(({ payload }) => decodeAgentProbe(4, payload)?.type === 'refusal');
+  expect(refusals[0]).toMatchObject({ from: cidrBase(B), toPort: PROBE_ROUTING.tunnel.port });
 });
 
 test('a path depends on the agent after several lost pings, and until the next reply to one', () => {

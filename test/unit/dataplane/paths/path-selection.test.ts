@@ -8,6 +8,7 @@ import {
   selectPath,
 } from '../../../../src/dataplane/paths/path-selection.ts';
 import type { PathSetup } from '../../../../src/dataplane/paths/path-setup.ts';
+import { UdpCheck } from '../../../../src/dataplane/paths/udp-check.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 
 const possible = { possible: true, via: toIp('10.99.1.12'), mtu: 1500 } as const;
@@ -16,7 +17,7 @@ const unwanted = { possible: false, wanted: false, reason: 'it is not configured
 type Setup = typeof possible | typeof away | typeof unwanted;
 
 function path(kind: PathKind, setup: Setup, evidence = new Evidence()): KnownPath {
-  return { kind, setup: { kind, ...setup } satisfies PathSetup, evidence };
+  return { kind, setup: { kind, ...setup } satisfies PathSetup, evidence, udp: new UdpCheck() };
 }
 
 /** A peer with a direct path, a tunnel and perhaps more paths. The test says which of them reply to probes. */
