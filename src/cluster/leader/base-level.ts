@@ -1,5 +1,5 @@
 /**
- * Raises a cluster that is below BASE_LEVEL, as one that 1.3.0 has created or that was restored from its data may be.
+ * Raises a cluster that is below BASE_LEVEL, as one from 1.3.0 or earlier may be.
  * Agents propose their names and addresses at that level, so these wait until the level has risen.
  *
  * Every agent takes part, because a leader that runs 1.3.0 does not raise the level for such proposals while a host is
@@ -32,8 +32,8 @@ export interface RaisingReplica extends RpcClient {
   readonly state: ClusterState | null;
   readonly raft: Pick<RaftStatus, 'configuration' | 'leader'>;
   readonly levels: Pick<MemberLevels, 'obstacles'>;
+  readonly sessions: { with(replica: ReplicaId): { readonly openedMs: number } | null };
   isVoter(): boolean;
-  reachesAgent(replica: ReplicaId): boolean;
   readBarrier(signal: AbortSignal): Promise<void>;
   propose(proposal: Proposal, signal: AbortSignal): Promise<unknown>;
   onChange(listener: () => void): () => void;
@@ -46,6 +46,8 @@ export class BaseLevel implements AsyncDisposable {
   readonly #stopListening: () => void;
   /** Since when all members that may lack the level have been disconnected; null while one of them responds. */
   #absentSinceMs: number | null = null;
+  /** The members that have last responded with a lower level, and their sessions at the time. */
+  #blocking: readonly { readonly id: ReplicaId; readonly openedMs: number }[] = [];
   /** The names of the responding members that keep the level down, as last logged. */
   #logged = '';
   #learnerAttempts = 1;
@@ -75,33 +77,44 @@ export class BaseLevel implements AsyncDisposable {
     const replica = this.#replica;
     const attempt = deadline(ATTEMPT_MS, signal);
     if (replica.isVoter()) {
-      await this.#raiseAsVoter(attempt).catch(ignoreRefusal);
+      if (!this.#isStillBlocked()) await this.#raiseAsVoter(attempt).catch(ignoreRefusal);
       return this.#worker.wake(VOTER_PAUSE_MS);
     }
 
+    this.#absentSinceMs = null;
     await raiseAsLearner(replica, attempt);
     if (replica.raft.leader !== null) this.#learnerAttempts += 1;
     const pauseMs = backoffMs(this.#learnerAttempts, LEARNER_PAUSE_MS_MIN, LEARNER_PAUSE_MS_MAX);
     this.#worker.wake(pauseMs);
   }
 
+  /** Whether a member that has kept the level down still runs the same agent. That spares querying all members again. */
+  #isStillBlocked(): boolean {
+    return this.#blocking.some(({ id, openedMs }) => this.#replica.sessions.with(id)?.openedMs === openedMs);
+  }
+
   /** Raises the level unless a responding member supports less, because that member's agent would stop. */
   async #raiseAsVoter(signal: AbortSignal): Promise<void> {
     const replica = this.#replica;
+    // An absence counts only while every survey confirms it. Otherwise this voter may be the one that was cut off.
+    const absentSinceMs = this.#absentSinceMs;
+    this.#absentSinceMs = null;
     await replica.readBarrier(signal);
     const surveyed = replica.state?.nextReplicaId;
     if (!this.#isLow()) return;
 
     const obstacles = await replica.levels.obstacles(BASE_LEVEL, true);
+    this.#blocking = obstacles.flatMap(({ replicaId: id, isResponding }) => {
+      const session = isResponding ? replica.sessions.with(id) : null;
+      return session === null ? [] : { id, openedMs: session.openedMs };
+    });
     const doubtful = obstacles.map(({ replicaId }) => replicaId);
     const connected = await connectedToVoters(replica, doubtful, signal);
+    if (connected === null) return;
     const responding = obstacles.filter(({ replicaId }) => connected.has(replicaId));
-    if (responding.length > 0) {
-      this.#absentSinceMs = null;
-      return this.#logKept(responding.map(({ name }) => name));
-    }
+    if (responding.length > 0) return this.#logKept(responding.map(({ name }) => name));
 
-    this.#absentSinceMs ??= performance.now();
+    this.#absentSinceMs = absentSinceMs ?? performance.now();
     if (obstacles.length > 0 && performance.now() - this.#absentSinceMs < ABSENCE_MS) return;
     // A host that has joined during the survey was not asked.
     if (replica.state?.nextReplicaId !== surveyed) return;
@@ -135,27 +148,27 @@ export async function raiseAsLearner(replica: RaisingReplica, signal: AbortSigna
   }
 }
 
-/** Those of `members` that have a session with this voter, or with a voter that responds. */
+/** Those of `members` that have a session with this voter or a connected one; null if such a voter does not respond. */
 async function connectedToVoters(
   replica: RaisingReplica,
   members: readonly ReplicaId[],
   signal: AbortSignal,
-): Promise<ReadonlySet<ReplicaId>> {
-  const voters = replica.raft.configuration.voters.filter((voter) => replica.reachesAgent(voter));
-  const connected = new Set<ReplicaId>();
+): Promise<ReadonlySet<ReplicaId> | null> {
+  const hasSession = (id: ReplicaId): boolean => replica.sessions.with(id) !== null;
+  const voters = replica.raft.configuration.voters.filter(hasSession);
+  const connected = members.filter(hasSession);
   for (let first = 0; first < members.length; first += ADDRESS_LOOKUPS_MAX) {
-    const replicas = members.slice(first, first + ADDRESS_LOOKUPS_MAX);
-    const responses = await Promise.all(
-      voters.map((voter) =>
-        replica.ask(voter, { method: 'whereabouts', replicas }, deadline(RESPONSE_MS, signal)),
-      ),
-    );
-    for (const response of responses)
-      if (response?.kind === 'whereabouts')
-        for (const agent of agentsIn(response)) connected.add(agent.replica);
+    const request = {
+      method: 'whereabouts',
+      replicas: members.slice(first, first + ADDRESS_LOOKUPS_MAX),
+    } as const;
+    const asking = voters.map((voter) => replica.ask(voter, request, deadline(RESPONSE_MS, signal)));
+    for (const response of await Promise.all(asking)) {
+      if (response?.kind !== 'whereabouts') return null;
+      connected.push(...agentsIn(response).map((agent) => agent.replica));
+    }
   }
-  for (const member of members) if (replica.reachesAgent(member)) connected.add(member);
-  return connected;
+  return new Set(connected);
 }
 
 /** Rethrows anything but a refusal or a lack of quorum, which `status` reports by itself. */

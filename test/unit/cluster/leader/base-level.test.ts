@@ -17,7 +17,14 @@ afterEach(() => void vi.useRealTimers());
 /** Host 1 of three at level 5. `old` says who has a session with host 3, which may lack the level. */
 function start(isVoter: boolean, old: 'upgraded' | 'absent' | 'connected' | 'connected elsewhere') {
   const log = cluster(3);
-  const world = { old, isRefusing: false, onBarrier: () => {}, onSurvey: () => {} };
+  const world = {
+    old,
+    isRefusing: false,
+    isVoterSilent: false,
+    surveys: 0,
+    onBarrier: () => {},
+    onSurvey: () => {},
+  };
   const proposed: Proposal[] = [];
   const replica: RaisingReplica = {
     identity: { nodeId: node(1) },
@@ -30,20 +37,32 @@ function start(isVoter: boolean, old: 'upgraded' | 'absent' | 'connected' | 'con
     },
     levels: {
       async obstacles() {
+        world.surveys += 1;
         world.onSurvey();
-        const obstacle = { replicaId: OLD, name: 'old', isOutdated: true, isResponding: false };
+        const obstacle = {
+          replicaId: OLD,
+          name: 'old',
+          isOutdated: true,
+          isResponding: world.old === 'connected',
+        };
         return world.old === 'upgraded' ? [] : [obstacle];
       },
     },
     isVoter: () => isVoter,
-    reachesAgent: (id) => id === OTHER_VOTER || (id === OLD && world.old === 'connected'),
-    ask: async () => ({
-      kind: 'whereabouts',
-      known:
-        world.old === 'connected elsewhere'
-          ? [{ replica: OLD, endpoint: { host: '192.0.2.3', port: 1 } }]
-          : [],
-    }),
+    sessions: {
+      with: (id) =>
+        id === OTHER_VOTER || (id === OLD && world.old === 'connected') ? { openedMs: 1 } : null,
+    },
+    ask: async () =>
+      world.isVoterSilent
+        ? undefined
+        : {
+            kind: 'whereabouts',
+            known:
+              world.old === 'connected elsewhere'
+                ? [{ replica: OLD, endpoint: { host: '192.0.2.3', port: 1 } }]
+                : [],
+          },
     readBarrier: async () => world.onBarrier(),
     async propose(proposal) {
       proposed.push(proposal);
@@ -83,6 +102,32 @@ test('an older member is skipped only after an absence that a restart does not e
   world.old = 'absent';
   expect(await levelAfter(8)).toBe(5);
   expect(await levelAfter(6)).toBe(11);
+});
+
+test('the members are not surveyed again while the older one keeps its session', async () => {
+  const { levelAfter, world } = start(true, 'connected');
+  await levelAfter(600);
+  expect(world.surveys).toBe(1);
+  world.old = 'upgraded';
+  expect(await levelAfter(2)).toBe(11);
+});
+
+test('time without a quorum does not count as an absence', async () => {
+  const { levelAfter, world } = start(true, 'absent');
+  await levelAfter(1);
+  world.onBarrier = () => {
+    throw fakeError('no-quorum', EXIT.noQuorum, 'No quorum.', 'Wait.');
+  };
+  await levelAfter(60);
+  world.onBarrier = () => {};
+  expect(await levelAfter(8)).toBe(5);
+  expect(await levelAfter(6)).toBe(11);
+});
+
+test('a member is not absent while a connected voter does not say whom it reaches', async () => {
+  const { levelAfter, world } = start(true, 'absent');
+  world.isVoterSilent = true;
+  expect(await levelAfter(600)).toBe(5);
 });
 
 test('the members are surveyed again if a host has joined meanwhile', async () => {
