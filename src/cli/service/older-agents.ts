@@ -19,7 +19,7 @@ export async function refuseOlderAgents(ask: Ask): Promise<void> {
   throw TsflannelError.of(
     'version-too-old',
     EXIT.refused,
-    `Nothing was installed: this version runs only beside ${OLDEST_SUPPORTED} or later, but ${shortList(older)}.`,
+    `This version runs only beside ${OLDEST_SUPPORTED} or later, but ${shortList(older)}.`,
     `Upgrade all hosts to ${OLDEST_SUPPORTED} first. Or run "systemctl disable --now tsflannel" on all hosts, install this version on each, and then enable the service again.`,
   );
 }
