@@ -64,7 +64,7 @@ export const portExamination = looseObject({
   status: portStatus,
   connection: portConnection,
   /**
-   * The results of direct test connections to the target hosts. Left out by agents up to 0.5.0. A target host that gets
+   * The results of direct test connections to the target hosts. A target host that gets
    * all of the port's traffic is not listed, because `connection` already tests it.
    */
   targetConnections: optional(array(targetConnection)),

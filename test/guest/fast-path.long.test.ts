@@ -7,13 +7,6 @@ import { addAdminTable, becomesFast, ServiceAgent, staysOrdinary } from '../supp
 import type { Container } from '../support/lab/lab.ts';
 import { useLab } from '../support/lab/use-lab.ts';
 
-/** What earlier versions leave when they are killed. */
-const FLOWTABLE = `table ip tsflannel-fast {
-  flowtable established { hook ingress priority filter; devices = { eth0 }; }
-  chain forward { type filter hook forward priority 2147483000; ip protocol tcp flow add @established; }
-}
-table netdev tsflannel-fast { chain sources-0 { type filter hook ingress device eth0 priority -10; }; }`;
-
 describe('the fast path on Linux 6.1', () => {
   let a: Agent;
   let box: Named<Container>;
@@ -28,7 +21,6 @@ describe('the fast path on Linux 6.1', () => {
     a = new ServiceAgent(await host('a', 11));
     const b = new Agent(await host('b', 12));
     await addAdminTable(a.host);
-    await a.host.run(['nft', FLOWTABLE]);
     const { token } = await a.init([
       '--config',
       configFile(a.host, DUAL_STACK),
@@ -43,10 +35,6 @@ describe('the fast path on Linux 6.1', () => {
 
   const qdiscs = (): Promise<string> => a.host.run(['tc', 'qdisc']);
   const toB = (family = 0): Promise<Echo> => Echo.open(box('a'), box('b'), box('b').addresses[family] ?? '');
-
-  test("removes an earlier version's flowtable", async () => {
-    expect(await a.host.run(['nft', 'list ruleset'])).not.toMatch(/flowtable|netdev tsflannel-fast/);
-  });
 
   test.each([0, 1])('carries TCP to address %i of a container', async (family) => {
     using echo = await toB(family);

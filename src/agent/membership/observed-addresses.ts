@@ -35,8 +35,8 @@ interface Query {
   /** Identifies the session that the query was sent on. */
   readonly openedMs: number;
   /**
-   * What the member has reported. Undefined until the response arrives; null if the member runs an older
-   * version, which reports no address.
+   * What the member has reported. Undefined until the response arrives; null if the response has no
+   * address.
    */
   seen?: Omit<ObservedAddress, 'observer'> | null;
   /** True if this host has opened a connection for the query since the path to the member last worked. */

@@ -63,7 +63,7 @@ interface Faults extends NatFaults {
   'probe-rule': { host: string; rule: string; isOutgoing?: true };
   /**
    * A host announces one address and is seen at another. `isLocal`: `seenAt` is on an interface of the host;
-   * null if its agent is too old to say.
+   * null if its agent has not said.
    */
   'wrong-address': {
     host: string;

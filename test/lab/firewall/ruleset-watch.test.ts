@@ -144,7 +144,7 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
   });
 });
 
-describe('a fast-path table that an earlier version has left', () => {
+describe('a fast-path table that a killed agent has left', () => {
   let host: Host;
   let watch: RulesetWatch;
   useLab(async (lab) => {
@@ -161,12 +161,7 @@ describe('a fast-path table that an earlier version has left', () => {
     ['an agent that stops', () => fastPath().remove()],
     ['down', () => firewallOn(host).firewall.remove()],
   ])('is removed by %s', async (_, remove) => {
-    for (const table of [
-      'netdev tsflannel-fast',
-      'netdev tsflannel-fast6',
-      'ip tsflannel-fast',
-      'ip6 tsflannel-fast6',
-    ]) {
+    for (const table of ['ip tsflannel-fast', 'ip6 tsflannel-fast6']) {
       await runTool(host, `nft add table ${table}`);
       await remove();
       expect(await runTool(host, 'nft list tables')).not.toContain('fast');

@@ -51,14 +51,14 @@ function reports(host: TestHost, code: string, advice: string): Promise<void> {
 
 describe.concurrent('a voter whose promotion another has missed', () => {
   test.for([
-    { when: 'at once, to a host that has also missed its join', isOld: false },
-    { when: 'only as the leader, like version 0.9.0', isOld: true },
-  ])('is elected if it proves the CA key $when', async ({ isOld }) => {
+    { when: 'at once, to a host that has also missed its join', isLate: false },
+    { when: 'only as the leader', isLate: true },
+  ])('is elected if it proves the CA key $when', async ({ isLate }) => {
     await using cluster = await TestCluster.create();
-    const { absent, promoted } = await missPromotion(cluster, { missesJoin: !isOld });
+    const { absent, promoted } = await missPromotion(cluster, { missesJoin: !isLate });
     const replica = replicaOf(promoted);
     const authority = replica.credentials.authority(replica.state);
-    if (isOld)
+    if (isLate)
       vi.spyOn(replica.credentials, 'authority').mockImplementation(() =>
         replica.raft.role === 'leader' ? authority : null,
       );

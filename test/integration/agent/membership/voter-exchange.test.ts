@@ -128,7 +128,7 @@ describe.concurrent('an exchange of voters', () => {
     const leader = replicaOf(a);
     vi.spyOn(leader.trust, 'reportsDivergence').mockReturnValue(false);
 
-    // As `member promote` of version 0.10.0 does, which checks nothing.
+    // Bypasses the checks of `member promote`, so that only the leader's apply.
     for (const { agent } of cluster.hosts.slice(1)) {
       const promotion = { kind: 'member-role', nodeId: agent.cluster.nodeId, wantsVoter: true } as const;
       await leader.propose(promotion, AbortSignal.timeout(COMMAND_MS));

@@ -31,7 +31,7 @@ test('the lists of 1,000 hosts take one page of 21 kB, which is built once for a
 });
 
 test.each([
-  ['of 0.8.0', {}],
+  ['that is a voter', {}],
   ['whose log is behind', { logIndex: 1 }],
   ['on standby whose log is behind', { logIndex: 1, standby: true }],
 ] as const)('a reader %s gets updates', (_, fields) => {

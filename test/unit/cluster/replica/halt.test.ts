@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { type Halt, haltText, parseHalt } from '../../../../src/cluster/replica/halt.ts';
 import { haltedVoterError } from '../../../../src/cluster/replica/replica-errors.ts';
 
-/** As released in 0.10.0. A failure here means that older peers would misread this host. */
+/** A failure here means that the previous release would misread this host. */
 const RELEASED: readonly (readonly [string, Halt])[] = [
   ["the cluster state differs from the leader's", { kind: 'diverged' }],
   ['writes to the disk hang', { kind: 'stalled' }],

@@ -111,7 +111,7 @@ describe('the replicated state of forwarded ports', () => {
     ]);
   });
 
-  test('travels in lists, whose digest older agents still know without it', () => {
+  test('travels in lists, whose digest leaves it out while it is empty', () => {
     const list = { ...EMPTY_LIST, ...READY };
     expect(applyChanges(EMPTY_LIST, changesBetween(EMPTY_LIST, list))).toEqual(list);
     expect(applyChanges(list, changesBetween(list, EMPTY_LIST))).toEqual(EMPTY_LIST);

@@ -40,7 +40,6 @@ test('a token is listed with its terms, and without its secret', async () => {
 test('only --role learner binds the role', async () => {
   const bound = await vps.json('token create --role learner');
   expect(bound).toMatchObject({ role: 'learner', binding: true, usesLeft: null });
-  expect(bound).not.toHaveProperty('olderVoters');
   expect(await vps.json('token create')).not.toHaveProperty('binding');
 });
 
