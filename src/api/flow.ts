@@ -1,6 +1,15 @@
 /** A flow: the connections between two addresses that one host has seen, as it reports them to another. Pure. */
 
-import { integer, ip, nullable, oneOf, openObject, type Parsed } from '../lib/text/strict-json.ts';
+import {
+  boolean,
+  integer,
+  ip,
+  nullable,
+  oneOf,
+  openObject,
+  optional,
+  type Parsed,
+} from '../lib/text/strict-json.ts';
 import { OUTCOMES, PROTOCOLS } from './applications.ts';
 
 const port = integer(0, 65_535);
@@ -24,6 +33,8 @@ export const flow = openObject({
   outcome: oneOf(...OUTCOMES),
   count: integer(0),
   ageSeconds: nullable(integer(0)),
+  /** Set for a failure if a connection between the same ends works, but may have begun before it. */
+  mayHaveEnded: optional(boolean),
 });
 export type Flow = Parsed<typeof flow>;
 

@@ -33,6 +33,18 @@ export interface HostAddresses {
   readonly clusterPorts: ReadonlySet<number>;
   /** The timeouts in seconds with which the kernel starts an entry that awaits a reply. */
   readonly timeouts: Readonly<Record<Protocol, number>>;
+  /** The timeouts in seconds that each packet gives an open TCP connection, and that a closed one starts with. */
+  readonly tcpTimeouts: { readonly established: number; readonly timeWait: number };
+}
+
+/** The connections of one flow that have got a reply. */
+export interface Replies {
+  /** The client's ports in the open TCP connections, and in all others. They tell connections apart between reads. */
+  readonly openPorts: number[];
+  readonly otherPorts: number[];
+  /** The seconds since both ends last closed a TCP connection, and since the last packet; infinite if not known. */
+  closedSeconds: number;
+  idleSeconds: number;
 }
 
 interface End {
@@ -49,6 +61,8 @@ const MULTICAST: RegExp = /^(22[4-9]\.|2[3-5]\d\.|ff[\da-f]{2}:)/;
 export class FlowTable {
   /** False once a flow was left out for lack of room. */
   isComplete = true;
+  /** The replies by `flowKey`. Those of a translated connection are also listed under its original destination. */
+  readonly replies = new Map<string, Replies>();
   readonly #host: HostAddresses;
   readonly #own: ReadonlySet<Ip>;
   readonly #subnets = new PrefixMap<Cidr>();
@@ -105,7 +119,7 @@ export class FlowTable {
   /** Adds a flow of an earlier table. */
   addFlow(flow: Flow): void {
     const { client, server } = flow;
-    if (client === null || server === null) this.#count(keyOf(client, server, flow), flow);
+    if (client === null || server === null) this.#count(flowKey(client, server, flow), flow);
     else this.#add(this.#end(client), this.#end(server), flow);
   }
 
@@ -124,12 +138,8 @@ export class FlowTable {
     ];
   }
 
-  #addTracked(
-    { original, reply, status }: ConntrackEntry,
-    protocol: Protocol,
-    outcome: Outcome,
-    ageSeconds: number | null,
-  ): void {
+  #addTracked(entry: ConntrackEntry, protocol: Protocol, outcome: Outcome, ageSeconds: number | null): void {
+    const { original, reply, status } = entry;
     const [client, server] = [this.#end(original.src), this.#end(reply.src)];
     if (server.kind === 'broadcast' || client.kind === 'broadcast') return;
     // Leave out tsflannel's own probes: those that test the paths between hosts, and those of `tsflannel why`.
@@ -141,29 +151,54 @@ export class FlowTable {
       if (!isToCluster || (server.kind === 'host' && this.#host.clusterPorts.has(original.dstPort))) return;
     }
     const isTranslated = (status & CT_STATUS.dstNat) !== 0 && protocol !== 'icmp';
-    this.#add(client, server, {
+    const attempt: Attempt = {
       protocol,
       port: protocol === 'icmp' ? null : reply.srcPort,
       published: isTranslated ? { address: original.dst, port: original.dstPort } : null,
       outcome,
       count: 1,
       ageSeconds,
-    });
+    };
+    const key = this.#add(client, server, attempt);
+    if (outcome !== 'established' || entry.isPickedUp || !this.#flows.established.has(key)) return;
+    this.#addReply(key, entry);
+    // An attempt at a service without a replica is recorded with the service's address.
+    if (isTranslated)
+      this.#addReply(
+        flowKey(client.ip, original.dst, { protocol, port: original.dstPort, published: null }),
+        entry,
+      );
   }
 
-  #add(client: End, server: End, attempt: Attempt): void {
+  #addReply(key: string, { original, tcpState, timeout }: ConntrackEntry): void {
+    let replies = this.replies.get(key);
+    if (replies === undefined) {
+      replies = { openPorts: [], otherPorts: [], closedSeconds: Infinity, idleSeconds: Infinity };
+      this.replies.set(key, replies);
+    }
+    const isOpen = tcpState === TCP_STATE.established;
+    (isOpen ? replies.openPorts : replies.otherPorts).push(original.srcPort);
+    if (timeout === null || (!isOpen && tcpState !== TCP_STATE.timeWait)) return;
+    const { established, timeWait } = this.#host.tcpTimeouts;
+    const idleSeconds = Math.max(0, (isOpen ? established : timeWait) - 1 - timeout);
+    replies.idleSeconds = Math.min(replies.idleSeconds, idleSeconds);
+    if (!isOpen) replies.closedSeconds = Math.min(replies.closedSeconds, idleSeconds);
+  }
+
+  /** Counts an attempt, and returns the key of its flow. */
+  #add(client: End, server: End, attempt: Attempt): string {
     const flows = this.#flows[attempt.outcome];
     let from: Ip | null = client.ip;
     let to: Ip | null = server.ip;
-    let key = keyOf(from, to, attempt);
+    let key = flowKey(from, to, attempt);
     const known = flows.get(key);
     if (known !== undefined) {
       addTo(known, attempt);
-      return;
+      return key;
     }
     if (client.kind === 'external' || server.kind === 'external') {
       const [restFrom, restTo] = client.kind === 'external' ? [null, to] : [from, null];
-      const restKey = keyOf(restFrom, restTo, attempt);
+      const restKey = flowKey(restFrom, restTo, attempt);
       const listed = this.#externals.get(attempt.outcome + restKey) ?? 0;
       if (listed === EXTERNALS_MAX) [from, to, key] = [restFrom, restTo, restKey];
       else if (flows.size < TABLE_FLOWS_MAX) this.#externals.set(attempt.outcome + restKey, listed + 1);
@@ -171,6 +206,7 @@ export class FlowTable {
     const { protocol, port, published, outcome, count, ageSeconds } = attempt;
     const ends = { client: from, server: to, localClient: client.local, localServer: server.local };
     this.#count(key, Object.assign(ends, { protocol, port, published, outcome, count, ageSeconds }));
+    return key;
   }
 
   #count(key: string, flow: Flow): void {
@@ -200,7 +236,11 @@ export class FlowTable {
   }
 }
 
-function keyOf(client: Ip | null, server: Ip | null, { protocol, port, published }: Attempt): string {
+export function flowKey(
+  client: Ip | null,
+  server: Ip | null,
+  { protocol, port, published }: Pick<Flow, 'protocol' | 'port' | 'published'>,
+): string {
   const via = published === null ? '' : ` ${published.address} ${published.port}`;
   return `${client} ${server} ${protocol} ${port}${via}`;
 }

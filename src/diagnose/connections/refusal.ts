@@ -5,6 +5,12 @@ import { commandWord, list } from '../../api/problems/definition.ts';
 import type { Conclusion, Listeners } from '../../api/why.ts';
 import { type Ip, isLoopback } from '../../lib/net/ip.ts';
 
+/** Whether a socket is bound to the address and port. One at `::` counts for IPv4 too. */
+export function listensAt(listeners: Listeners, ip: Ip, port: number | null): boolean {
+  const accepting: readonly string[] = [ip, '::', ...(ip.includes(':') ? [] : ['0.0.0.0'])];
+  return listeners.some((each) => each.port === port && accepting.includes(each.address));
+}
+
 /**
  * Why a container refuses connections to a port; null if it listens there. `ip` is the address that was
  * tried, and `listeners` is undefined if the container's host has not reported them.

@@ -1,6 +1,6 @@
 /** `connections`, `ps`, and `doctor` for another host, on real kernels. Host a votes, d is a learner behind VXLAN. */
 import { afterAll, describe, expect, onTestFinished, test } from 'vitest';
-import type { Applications, Connection } from '../../../src/api/applications.ts';
+import { type Applications, type Connection, FAILURE_SECONDS } from '../../../src/api/applications.ts';
 import type { ReportedCheck } from '../../../src/api/checks.ts';
 import { endName } from '../../../src/api/connections.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
@@ -50,12 +50,21 @@ function line({ client: from, server: to, port, publishedPort, outcome, count }:
 }
 
 /** Waits until the connections to these ports are exactly the expected ones. */
-function shows(from: Agent, ports: readonly number[], expected: readonly string[]): Promise<void> {
-  return passes(`the connections to ${ports}`, async () => {
-    const { connections } = await look(from);
-    const lines = connections.filter(({ port }) => ports.includes(port ?? 0)).map(line);
-    expect(lines.sort()).toEqual(expected.toSorted());
-  });
+function shows(
+  from: Agent,
+  ports: readonly number[],
+  expected: readonly string[],
+  timeoutMs?: number,
+): Promise<void> {
+  return passes(
+    `the connections to ${ports}`,
+    async () => {
+      const { connections } = await look(from);
+      const lines = connections.filter(({ port }) => ports.includes(port ?? 0)).map(line);
+      expect(lines.sort()).toEqual(expected.toSorted());
+    },
+    timeoutMs,
+  );
 }
 
 async function addTable(on: Namespace, chain: string): Promise<void> {
@@ -84,6 +93,26 @@ describe('connections', () => {
       client: { node: { name: 'a' } },
       server: { node: { name: 'd' } },
     });
+  });
+
+  test("a refusal and a missing reply end with the client's first success", async () => {
+    await hosts.d.run([
+      'nft',
+      'add table ip gap { chain gap { type filter hook forward priority -10; tcp dport 7003 drop; }; }',
+    ]);
+    await look(a);
+    for (const port of [7003, 7004]) expect(await isBlocked(client, server.address, port)).toBe(true);
+    await shows(a, [7003, 7004], [`${between()} 7003 no-reply 1`, `${between()} 7004 refused 1`]);
+
+    await hosts.d.run(['nft', 'delete table ip gap']);
+    await listen(server, [7003, 7004]);
+    await passes('both failures are seconds old', async () => {
+      const failures = (await look(a)).connections.filter(({ port }) => port === 7003 || port === 7004);
+      expect(Math.min(...failures.map(({ ageSeconds }) => ageSeconds ?? 0))).toBeGreaterThan(1);
+    });
+    for (const port of [7003, 7004]) await seenAs(client, server.address, port);
+    const working = [`${between()} 7003 established 1`, `${between()} 7004 established 1`];
+    await shows(a, [7003, 7004], working, (FAILURE_SECONDS / 2) * 1_000); // before the failures expire by themselves
   });
 
   test('a published port shows the real client and the container behind it', async () => {

@@ -206,7 +206,8 @@ export function withHistory(
     .filter((one) => !names.has(one.name) && (one.lastAddresses ?? addressesOf(one)).length > 0)
     .map((one): HostContainer => {
       const networks = one.networks.map((network) => ({ ...network, addresses: [] }));
-      const endedAt = (one.state === 'stopped' && one.endedAt) || new Date().toISOString();
+      // A container without an exit code was removed before its end was inspected, so `endedAt` is of an earlier run.
+      const endedAt = ((one.removed || one.exitCode !== null) && one.endedAt) || new Date().toISOString();
       return { ...one, state: 'stopped', health: null, networks, endedAt, removed: true };
     });
   return [...present, ...removed.slice(0, REMOVED_MAX)].map(withLost);

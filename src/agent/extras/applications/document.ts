@@ -9,6 +9,7 @@ import type {
 } from '../../../api/applications.ts';
 import { addressesOf, isFailing } from '../../../api/connections.ts';
 import { type Flow, mostImportant } from '../../../api/flow.ts';
+import type { Listeners } from '../../../api/why.ts';
 import { type FlowReport, type HostContainer, withinBytes } from '../../../cluster/rpc/queries/reports.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import type { NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
@@ -17,6 +18,8 @@ import { ContainerIndex } from '../../../diagnose/connections/container-index.ts
 import { deniedConnections, mergeDenials, withoutEnded } from '../../../diagnose/connections/denials.ts';
 import { exceptionsFor, explainEgress, mergeEgressDenials } from '../../../diagnose/connections/egress.ts';
 import { type Directory, inListOrder, mergeFlows } from '../../../diagnose/connections/merge.ts';
+import { hasServerReturned } from '../../../diagnose/connections/recoveries.ts';
+import type { Ip } from '../../../lib/net/ip.ts';
 
 export const CONNECTIONS_MAX = 10_000;
 /**
@@ -63,7 +66,17 @@ export function applicationsDocument({ hosts, restricted, networks, directory }:
   const allEgress = mergeEgressDenials(hosts.flatMap((host) => host.egressDenials ?? []));
   const egressDenials = withinBytes(allEgress, DENIAL_BYTES_MAX - JSON.stringify(denials).length);
   const egressByHost = new Map(hosts.map(({ host, egressDenials: own }) => [host.id, own]));
-  const flows = mergeFlows(new Map(hosts.map((host) => [host.nodeId, host.flows])), {
+  const refusingByHost = new Map(hosts.map(({ host, refusing }) => [host.id, refusing]));
+  const listenersAt = (hostId: string | undefined, ip: Ip | null): Listeners | undefined =>
+    refusingByHost.get(hostId ?? '')?.find(({ address }) => address === ip)?.listeners;
+  const currentFlows = ({ nodeId, flows: own }: SurveyedHost): readonly Flow[] =>
+    own.filter((flow) => {
+      if (!flow.mayHaveEnded || flow.server === null) return true;
+      const hostId = flow.localServer === null ? directory.book.locate(flow.server).nodeId : nodeId;
+      const server = index.on(hostId ?? undefined, flow.server);
+      return !hasServerReturned(flow, server, listenersAt(server?.node.id, flow.server), Date.now());
+    });
+  const flows = mergeFlows(new Map(hosts.map((host) => [host.nodeId, currentFlows(host)])), {
     ...directory,
     containerAt,
   });
@@ -73,17 +86,14 @@ export function applicationsDocument({ hosts, restricted, networks, directory }:
     ...hosts.flatMap((host) => failedLookups(host, index)),
     ...withoutEnded(flows, reported, index),
   ];
-  const refusingByHost = new Map(hosts.map(({ host, refusing }) => [host.id, refusing]));
   const explained = mostImportant(merged, CONNECTIONS_MAX).map((one) => {
     const absentHost = index.absentHostOf(one);
     if (absentHost !== undefined) return withAbsentHost(one, absentHost);
-    const { node, address } = one.server;
-    const refusing = refusingByHost.get(node?.id ?? '')?.find((each) => each.address === address);
     const cause =
       isFailing(one) &&
       (one.cause ??
         explainEgress(one, networks, egressByHost.get(one.client.node?.id ?? '')) ??
-        index.explain(one, refusing?.listeners));
+        index.explain(one, listenersAt(one.server.node?.id, one.server.address)));
     const formerServer = index.formerOwnerMeant(one)?.container.name;
     return { ...one, ...(cause && { cause }), ...(formerServer && { formerServer }) };
   });

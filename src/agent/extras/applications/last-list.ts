@@ -119,7 +119,8 @@ function asStopped({ stopping, ...container }: HostContainer): HostContainer {
   const lastAddresses = addressesOf(container);
   if (lastAddresses.length === 0) return container;
   const networks = container.networks.map((network) => ({ ...network, addresses: [] }));
-  return { ...container, state: 'stopped', health: null, networks, lastAddresses };
+  const { endedAt: _ofEarlierRun, ...ended } = container;
+  return { ...ended, state: 'stopped', health: null, networks, lastAddresses };
 }
 
 /** The DNS names that a host still owns on named networks, although none of its known containers has them. */

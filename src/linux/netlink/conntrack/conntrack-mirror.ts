@@ -2,7 +2,7 @@
  * Reads a small conntrack table again and again. For a dump the kernel walks all its hash buckets, which takes up to 10 ms
  * even if they are empty. So between dumps, only the entries that have had an event or still await a reply are looked up.
  *
- * The other entries keep their timeout and TCP state until the next dump, which also finds those that ended without an event.
+ * The other entries are taken to be idle until the next dump, which also finds those that ended without an event.
  */
 import type { Sysctls } from '../../proc/sysctl.ts';
 import { NetlinkError } from '../errors.ts';
@@ -31,8 +31,8 @@ type Visit = (entry: ConntrackEntry) => void;
 
 export class ConntrackMirror implements Disposable {
   readonly #sysctls: Pick<Sysctls, 'read'>;
-  /** The mirrored entries, by `entryKey`. */
-  readonly #entries = new Map<string, ConntrackEntry>();
+  /** The mirrored entries, by `entryKey`, each with the time at which it was read. */
+  readonly #entries = new Map<string, { readonly entry: ConntrackEntry; readonly atMs: number }>();
   /**
    * The socket that queues the conntrack events since the last update of `#entries`, without waking this process.
    * Null while nothing is mirrored.
@@ -50,7 +50,8 @@ export class ConntrackMirror implements Disposable {
     try {
       const keys = this.#outdatedKeys();
       if (keys === null || !this.#lookUp(keys)) return await this.#dump(visit, entriesMax, signal);
-      for (const entry of this.#entries.values()) visit(entry);
+      const nowMs = performance.now();
+      for (const { entry, atMs } of this.#entries.values()) visit(aged(entry, nowMs - atMs));
       return true;
     } catch (error) {
       this.#forget();
@@ -66,7 +67,8 @@ export class ConntrackMirror implements Disposable {
   #outdatedKeys(): ReadonlySet<string> | null {
     if (this.#events === null || performance.now() - this.#dumpedAtMs >= DUMP_EVERY_MS) return null;
     const keys = new Set<string>();
-    for (const [key, { status }] of this.#entries) if ((status & CT_STATUS.seenReply) === 0) keys.add(key);
+    for (const [key, { entry }] of this.#entries)
+      if ((entry.status & CT_STATUS.seenReply) === 0) keys.add(key);
     for (let count = keys.size; count <= LOOKUPS_MAX; count++) {
       const datagram = this.#events.receive('read conntrack events');
       if (datagram === 'again') return keys;
@@ -86,7 +88,7 @@ export class ConntrackMirror implements Disposable {
       for (const key of keys) {
         const entry = lookUpEntry(socket, lookupRequest(key));
         if (entry === null) this.#entries.delete(key);
-        else this.#entries.set(key, entry);
+        else this.#entries.set(key, { entry, atMs: performance.now() });
       }
       return true;
     } catch (error) {
@@ -108,7 +110,7 @@ export class ConntrackMirror implements Disposable {
       (entry, data, start, end) => {
         count++;
         if (this.#events !== null && count <= MIRRORED_MAX)
-          this.#entries.set(entryKey(data, start, end), entry);
+          this.#entries.set(entryKey(data, start, end), { entry, atMs: this.#dumpedAtMs });
         visit(entry);
       },
       entriesMax,
@@ -126,6 +128,13 @@ export class ConntrackMirror implements Disposable {
     this.#events = null;
     this.#entries.clear();
   }
+}
+
+function aged(entry: ConntrackEntry, elapsedMs: number): ConntrackEntry {
+  const { timeout } = entry;
+  return timeout === null
+    ? entry
+    : { ...entry, timeout: Math.max(0, timeout - Math.round(elapsedMs / 1_000)) };
 }
 
 function subscribe(socket: NetlinkSocket): void {

@@ -7,6 +7,7 @@ import { containerFault } from '../../../../src/api/problems/container-conclusio
 import { composeTarget } from '../../../../src/cli/why-arguments.ts';
 import { REMOVED_MAX } from '../../../../src/cluster/rpc/queries/reports.ts';
 import { ContainerIndex } from '../../../../src/diagnose/connections/container-index.ts';
+import { hasServerReturned } from '../../../../src/diagnose/connections/recoveries.ts';
 import { refusal } from '../../../../src/diagnose/connections/refusal.ts';
 import { separated } from '../../../../src/diagnose/connections/separation.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
@@ -303,3 +304,29 @@ describe('a failed lookup of db', () => {
     );
   });
 });
+
+test('a container that is removed before its end was inspected does not get the time of an earlier stop', () => {
+  const startMs = Date.now();
+  const [killed] = withHistory([], [db({ state: 'stopped', endedAt: ago(240) })]);
+  expect(Date.parse(killed?.endedAt ?? '')).toBeGreaterThanOrEqual(startMs);
+  const earlier = { ...stopped, exitCode: null, removed: true, lastAddresses: [toIp('10.6.2.2')] };
+  expect(withHistory([], [earlier])[0]?.endedAt, 'a later update keeps the time').toBe(stopped.endedAt);
+  const [exited] = withHistory([], [{ ...stopped, lastAddresses: [toIp('10.6.2.2')] }]);
+  expect(exited?.endedAt).toBe(stopped.endedAt);
+});
+
+test.for([
+  ['refused', '::', 600, true],
+  ['refused', '127.0.0.1', 5, false],
+  ['no-reply', '0.0.0.0', 5, true],
+  ['no-reply', '0.0.0.0', 600, false],
+] as const)(
+  'ten seconds after %s, a server that listens at %s and started %i s ago has returned: %s',
+  ([outcome, address, startedSeconds, expected]) => {
+    const failure = { server: toIp('10.6.2.2'), port: 80, outcome, ageSeconds: 10 };
+    const listeners = [{ address: toIp(address), port: 80 }];
+    expect(hasServerReturned(failure, db({ startedAt: ago(startedSeconds) }), listeners, Date.now())).toBe(
+      expected,
+    );
+  },
+);

@@ -9,6 +9,7 @@ import {
   TABLE_FLOWS_MAX,
 } from '../../../../src/diagnose/connections/flow-table.ts';
 import { mergeFlows } from '../../../../src/diagnose/connections/merge.ts';
+import { Recoveries } from '../../../../src/diagnose/connections/recoveries.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { ipAdd, toIp } from '../../../../src/lib/net/ip.ts';
 import {
@@ -32,6 +33,7 @@ function tableOf(number: number, entries: readonly ConntrackEntry[]): FlowTable 
     subnets: [toCidr(`10.5.${number}.0/24`), toCidr('172.18.0.0/16')],
     clusterPorts: new Set([8472]),
     timeouts: { tcp: 120, udp: 30, sctp: 3, icmp: 30 },
+    tcpTimeouts: { established: 432_000, timeWait: 120 },
   });
   for (const one of entries) table.addEntry(one);
   return table;
@@ -111,6 +113,67 @@ describe('the flows of a host', () => {
     expect([flows.length, isComplete]).toEqual([TABLE_FLOWS_MAX + 1, false]);
     const outcomes = mostImportant<Flow>(flows, 3).map(({ outcome }) => outcome);
     expect(outcomes).toEqual(['no-reply', 'no-reply', 'established']);
+  });
+});
+
+describe('a failure', () => {
+  const [client, server] = ['10.5.1.2', '10.5.2.2'];
+  const from = (
+    srcPort: number,
+    changes: Partial<ConntrackEntry>,
+    to = server,
+    port = 80,
+  ): ConntrackEntry => {
+    const base = entry(client, to, port, changes);
+    return { ...base, original: { ...base.original, srcPort } };
+  };
+  const unanswered = (seconds: number): ConntrackEntry => from(1, syn(119 - seconds));
+  const open = (srcPort: number): ConntrackEntry => from(srcPort, { timeout: 431_999 });
+  const closed = (seconds: number, to = server, port = 80): ConntrackEntry =>
+    from(9, { tcpState: TCP_STATE.timeWait, timeout: 119 - seconds }, to, port);
+
+  /** The state of the failure after each of these reads, which are a second apart. */
+  function states(...reads: readonly (readonly ConntrackEntry[])[]): readonly string[] {
+    const recoveries = new Recoveries();
+    return reads.map((entries, second) => {
+      const flows = recoveries.currentFlows(tableOf(1, entries), true, second * 1_000);
+      const failure = flows.find(({ outcome }) => outcome !== 'established');
+      return failure === undefined ? 'ended' : failure.mayHaveEnded ? 'unordered' : 'failing';
+    });
+  }
+
+  test('ends with a short connection after it, but not with one before it', () => {
+    expect(states([unanswered(5), closed(2)])).toEqual(['ended']);
+    expect(states([unanswered(5), closed(7)])).toEqual(['failing']);
+  });
+
+  test('does not end with a connection to another server or port', () => {
+    expect(states([unanswered(5), closed(2, '10.5.2.3'), closed(2, server, 81)])).toEqual(['failing']);
+  });
+
+  test('ends with a new connection, stays ended without it, and returns with the next failed attempt', () => {
+    const reads = [[unanswered(5)], [unanswered(6), open(2)], [unanswered(7)], [unanswered(1)]];
+    expect(states(...reads)).toEqual(['failing', 'ended', 'ended', 'failing']);
+  });
+
+  test('does not end with traffic on an older connection, or on one that conntrack has picked up', () => {
+    const pickedUp: ConntrackEntry = { ...open(3), isPickedUp: true };
+    const reads = [[open(2)], [open(2)], [open(2), unanswered(1)], [open(2), pickedUp, unanswered(2)]];
+    expect(states(...reads).slice(2)).toEqual(['failing', 'failing']);
+  });
+
+  test('is left to the state of the server if a connection of unknown age carries traffic', () => {
+    expect(states([unanswered(5), open(2)], [unanswered(6), open(2)])).toEqual(['unordered', 'unordered']);
+  });
+
+  test('at a service without a replica ends with a connection through the service', () => {
+    const service = toIp('10.5.255.2');
+    const call = closed(2);
+    const status = CT_STATUS.seenReply | CT_STATUS.dstNat;
+    const table = tableOf(1, [{ ...call, status, original: { ...call.original, dst: service } }]);
+    const attempt = { src: toIp(client), dst: service, protocol: IP_PROTOCOL.tcp, port: 80 };
+    table.addDrop({ ...attempt, packets: 1, ageSeconds: 5 }, 'refused');
+    expect(new Recoveries().currentFlows(table, true, 0)).toMatchObject([{ outcome: 'established' }]);
   });
 });
 
