@@ -3,7 +3,7 @@
 import { shortList } from '../../lib/errors.ts';
 import { type Cidr, toCidr } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily, toIp } from '../../lib/net/ip.ts';
-import type { Traits } from '../status.ts';
+import type { Problem, Traits } from '../status.ts';
 import { openPort } from './closed-ports.ts';
 import { define, defineForRaft, list } from './definition.ts';
 import {
@@ -21,8 +21,9 @@ import { IN_NET_CONF, isKubernetes, type PlatformTerms } from './runtime-terms.t
 const VXLAN = { name: 'VXLAN', port: 8472 };
 const [ADDRESS, PRIVATE_ADDRESS] = [toIp('192.0.2.7'), toIp('10.0.0.7')];
 const PAIR = { host: 'web-1', peer: 'db-1', only: null };
+const HOST_DOWN: PeerFault = { kind: 'host-down', host: 'db-1', address: ADDRESS };
 const FAULTS: readonly PeerFault[] = [
-  { kind: 'host-down', host: 'db-1', address: ADDRESS },
+  HOST_DOWN,
   { kind: 'tunnel-blocked', ...PAIR, tunnel: VXLAN, nat: [], suspect: null },
   {
     kind: 'tunnel-rule',
@@ -60,6 +61,21 @@ const FAULTS: readonly PeerFault[] = [
   { kind: 'no-key', host: 'db-1' },
   { kind: 'unexamined', host: 'db-1', reason: null },
 ];
+
+export interface PeerDown {
+  readonly name: string;
+  readonly fault: PeerFault;
+  /** Set if none of the `peers` of the reporting `host` responds. One lost connection is likelier than many outages. */
+  readonly cutOff?: { readonly host: string; readonly peers: number };
+}
+
+function describePeerDown({ fault, cutOff }: PeerDown, terms: PlatformTerms): Pick<Problem, 'text' | 'fix'> {
+  if (cutOff === undefined || fault.kind === 'link-down') return describePeerFault(fault, terms);
+  return {
+    text: `Host ${cutOff.host} reaches none of the ${cutOff.peers} other hosts.`,
+    fix: `Check the network connection of ${cutOff.host}. If that works, check that the other hosts are up.`,
+  };
+}
 
 /** Declares the problem of a tunnel that fails its probes while the direct path is in use. */
 function spareTunnelDead(port: number) {
@@ -123,11 +139,14 @@ export const PEER_PROBLEMS = {
       'docker-network-covers-host',
       'peer-rolled-back',
     ],
-    examples: FAULTS.map((fault) => ({ name: 'db-1', fault })),
+    examples: [
+      ...FAULTS.map((fault) => ({ name: 'db-1', fault })),
+      { name: 'db-1', fault: HOST_DOWN, cutOff: { host: 'web-1', peers: 2 } },
+    ] as readonly PeerDown[],
     peers: ({ name }) => [name],
-    traits: ({ fault }) => faultTraits(fault),
-    text: ({ fault }, terms) => describePeerFault(fault, terms).text,
-    fix: ({ fault }, terms) => describePeerFault(fault, terms).fix,
+    traits: ({ fault, cutOff }) => ({ ...faultTraits(fault), ...(cutOff && { reachesNobody: true }) }),
+    text: (facts, terms) => describePeerDown(facts, terms).text,
+    fix: (facts, terms) => describePeerDown(facts, terms).fix,
   }),
   'no-route-to-host': define({
     title: 'This host has no route to another',

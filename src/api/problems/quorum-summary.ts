@@ -2,7 +2,7 @@
  * The short message that `status` prints for a missing quorum. `doctor` and `--json` list the alternative fixes.
  * Pure.
  */
-import { isPathUp, type Problem, type Status } from '../status.ts';
+import { isPathUp, type Problem, reachesNobody, type Status } from '../status.ts';
 import { list, plural } from './definition.ts';
 
 type Cluster = Pick<Status, 'raft' | 'peers' | 'problems'>;
@@ -29,10 +29,13 @@ export function quorumSummary(missing: readonly string[], cluster: Cluster): Pic
     starts === 'agents'
       ? `Start the agent on ${someOf(needed, names)}: "systemctl enable --now tsflannel".`
       : `Start ${someOf(needed, names)}.`;
+  const check = cluster.problems.some(reachesNobody)
+    ? 'First check the network connection of this host, which reaches no other. '
+    : '';
 
   return {
     text: `No quorum with ${responding(missing, cluster)} of ${voters}: ${cause}. ${effectOn(cluster)}`,
-    fix: `${step} If a voter is already running, has a new address or is permanently lost, see "tsflannel doctor".`,
+    fix: `${check}${step} If a voter is already running, has a new address or is permanently lost, see "tsflannel doctor".`,
   };
 }
 

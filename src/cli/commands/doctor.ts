@@ -3,6 +3,7 @@
 import type { ReportedCheck } from '../../api/checks.ts';
 import { entryOf } from '../../api/problems/catalogue.ts';
 import { shownProblems } from '../../api/problems/explain.ts';
+import { reachesNobody } from '../../api/status.ts';
 import type { CheckResult } from '../../diagnose/doctor/checks.ts';
 import type { HostRecord } from '../../diagnose/doctor/host-record.ts';
 import { EXIT, type ExitCode, systemReason, TsflannelError } from '../../lib/errors.ts';
@@ -173,7 +174,9 @@ export function doctorText(results: readonly ReportedCheck[], paint: Paint): str
 function findingTexts(results: readonly ReportedCheck[], paint: Paint): readonly string[] {
   const repaired = results.filter(({ state, done }) => state === 'ok' && done.length > 0);
   const found = ['failed', 'warning'].flatMap((state) => results.filter((result) => result.state === state));
-  return [...found, ...repaired].map((result) => {
+  // A host that reaches nobody also finds no quorum. The advice for that ends with a recovery, so it must not lead.
+  const isolating = found.filter(({ findings }) => findings.some(reachesNobody));
+  return [...new Set([...isolating, ...found]), ...repaired].map((result) => {
     const shown = shownProblems(result.findings);
     const causes = [...new Set(result.findings.flatMap(({ explainedBy }) => explainedBy ?? []))];
     const findings =

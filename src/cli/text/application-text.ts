@@ -223,9 +223,13 @@ export function hostNotes({ hosts, truncated }: Applications): readonly string[]
   const notes = hosts.flatMap((host) => notesOf(host).map((note) => ({ note, name: host.name })));
   const lines = [...groupBy(notes, ({ note }) => note)].map(([note, all]) => `${hostNames(all)}: ${note}`);
   const isCutHere = truncated && !hosts.some((host) => host.truncated);
-  return [...lines, ...(isCutHere ? ['The list has reached its size limit, and is incomplete.'] : [])].map(
-    (line) => wrap(line),
-  );
+  const lost = hosts.filter(({ offline, drained }) => offline && !drained);
+  const reachesNobody = lost.length > 1 && hosts.filter(({ offline }) => !offline).length === 1;
+  return [
+    ...lines,
+    ...(reachesNobody ? ['This host reaches no other. Check its own network connection first.'] : []),
+    ...(isCutHere ? ['The list has reached its size limit, and is incomplete.'] : []),
+  ].map((line) => wrap(line));
 }
 
 /** Says on which hosts the traffic of the `chosen` containers is partly invisible, and how to see it. */

@@ -1,6 +1,7 @@
 /** The problems of `status` that concern other hosts. Pure. */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { PeerFault } from '../../api/problems/peer-fault.ts';
+import type { PeerDown } from '../../api/problems/peers.ts';
 import { isPathUp, type Problem } from '../../api/status.ts';
 import type { AgentPeerState, AgentState } from '../status/agent-state.ts';
 
@@ -11,14 +12,34 @@ export function peerProblems(agent: AgentState): readonly Problem[] {
   const peers = agent.peers.filter(({ gone }) => !gone);
   const ownFault =
     peers.find(({ fault }) => fault?.host === node.name && mayHitOtherPeers(fault))?.fault ?? null;
+  const cutOff = cutOffFacts(agent, peers, ownFault);
   return [
     ...(ownFault?.kind === 'link-down' ? [] : missingRoutes(peers)),
     ...peers.flatMap(
-      (peer) => (peer.drained ? maintenance(agent, peer) : reachability(peer, ownFault)) ?? [],
+      (peer) => (peer.drained ? maintenance(agent, peer) : reachability(peer, ownFault, cutOff)) ?? [],
     ),
     ...peers.flatMap((peer) => jumboFrames(agent, peer) ?? []),
     ...(agent.isTrafficExposed ? [problem('unencrypted-traffic', {})] : []),
   ];
+}
+
+/**
+ * The facts for a host that reaches no other: its link is down, or at least two peers are in service and all have
+ * stopped responding for no known cause.
+ */
+function cutOffFacts(
+  { node, raft }: AgentState,
+  peers: readonly AgentPeerState[],
+  ownFault: PeerFault | null,
+): PeerDown['cutOff'] {
+  if (peers.some(({ path }) => isPathUp(path))) return undefined;
+  const kinds = peers.filter(({ drained, removed }) => !drained && !removed).map(({ fault }) => fault?.kind);
+  // Peers that were not examined may have agents that respond, unless there is no leader either.
+  const areAllSilent =
+    kinds.every((kind) => kind === 'host-down' || kind === 'unexamined') &&
+    (kinds.includes('host-down') || raft?.leader === null);
+  const isCutOff = ownFault === null ? areAllSilent && kinds.length > 1 : ownFault.kind === 'link-down';
+  return isCutOff ? { host: node.name, peers: kinds.length } : undefined;
 }
 
 /**
@@ -65,7 +86,11 @@ function maintenance({ raft }: AgentState, peer: AgentPeerState): Problem | null
  * The problem of a peer that is unreachable, or whose agent is. `ownFault` is a fault that was found on this host. It
  * is also given as the cause for the peers that were not examined.
  */
-function reachability(peer: AgentPeerState, ownFault: PeerFault | null): Problem | null {
+function reachability(
+  peer: AgentPeerState,
+  ownFault: PeerFault | null,
+  cutOff: PeerDown['cutOff'],
+): Problem | null {
   const { name, fault } = peer;
   if (!isOutage(fault)) {
     const isHostUp = isPathUp(peer.path);
@@ -76,7 +101,11 @@ function reachability(peer: AgentPeerState, ownFault: PeerFault | null): Problem
     return problem('removed-host-down', { name, subnet: `${peer.subnet ?? peer.ipv6Subnet}` });
   const isExplained =
     fault.kind === 'unexamined' || (fault.kind === 'no-route' && ownFault?.kind === 'link-down');
-  return problem('peer-down', { name, fault: isExplained ? (ownFault ?? fault) : fault });
+  return problem('peer-down', {
+    name,
+    fault: isExplained ? (ownFault ?? fault) : fault,
+    ...(cutOff && { cutOff }),
+  });
 }
 
 /**

@@ -73,7 +73,9 @@ export async function tracePackets(parts: TracedHost, query: PacketQuery): Promi
   const host: Host = { ...parts, links, rules, kernel, bridge };
   const link = (name: string | null): HostView['uplink'] => {
     const found = links.links.find((each) => each.name === name);
-    return found === undefined ? null : { name: found.name, up: found.up, mtu: found.mtu };
+    return found === undefined
+      ? null
+      : { name: found.name, up: found.up && !(name === uplink && found.lacksCarrier), mtu: found.mtu };
   };
   const [request, reply] = headersOf(query);
   const conntrack = system.readConntrackUsage();

@@ -28,6 +28,8 @@ export interface Link {
   readonly mac: Mac | null;
   readonly mtu: number;
   readonly up: boolean;
+  /** Set if the interface is up, but has no link to a switch or peer. */
+  readonly lacksCarrier?: true;
   readonly loopback: boolean;
   /** The index of the bridge, bond or VRF that the interface is a port of. */
   readonly master: number | null;

@@ -55,7 +55,7 @@ export const RTNLGRP = {
   ipv6Rule: 19,
 } as const;
 
-export const IFF = { up: 0x1, loopback: 0x8 } as const;
+export const IFF = { up: 0x1, loopback: 0x8, lowerUp: 0x10000 } as const;
 export const IFLA = {
   address: 1,
   ifname: 3,

@@ -73,6 +73,7 @@ export function decodeLink(data: Buffer): Link {
     mac: mac?.length === 6 ? macFromBytes(mac) : null,
     mtu: number(found, IFLA.mtu) ?? 0,
     up: (flags & IFF.up) !== 0,
+    ...((flags & (IFF.up | IFF.lowerUp)) === IFF.up && { lacksCarrier: true }),
     loopback: (flags & IFF.loopback) !== 0,
     master: number(found, IFLA.master),
     ...(parent !== null && { parent }),

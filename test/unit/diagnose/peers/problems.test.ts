@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { shownProblems } from '../../../../src/api/problems/explain.ts';
 import type { PeerFault } from '../../../../src/api/problems/peer-fault.ts';
+import { reachesNobody } from '../../../../src/api/status.ts';
 import { networkConfigFromJson } from '../../../../src/config/network-config.ts';
 import { isTrafficExposed } from '../../../../src/diagnose/peers/exposure.ts';
 import { peerProblems } from '../../../../src/diagnose/peers/problems.ts';
@@ -18,6 +19,36 @@ test('a fault of this host is shown once, and also stands for the peers that wer
   expect(shownProblems(peerProblems({ ...healthy, peers }))).toMatchObject([
     { text: expect.stringContaining('Interface eth0 of host-a is down.'), peers: ['host-b', 'host-c'] },
   ]);
+});
+
+describe('several hosts that are not responding', () => {
+  const silent = ['host-b', 'host-c'].map((name) => ({
+    ...downPeer,
+    name,
+    fault: { kind: 'host-down', host: name, address: null } as const,
+  }));
+  const shown = (peers: typeof healthy.peers) => shownProblems(peerProblems({ ...healthy, peers }));
+
+  test('are one problem of this host if it reaches no other', () => {
+    expect(shown(silent)).toMatchObject([
+      {
+        text: 'Host host-a reaches none of the 2 other hosts.',
+        traits: { reachesNobody: true },
+      },
+    ]);
+  });
+
+  test('are not a problem of this host before they are examined, while it has a leader', () => {
+    const fault = { kind: 'unexamined', host: 'host-b', reason: null } as const;
+    expect(shown(silent.map((each) => ({ ...each, fault }))).some(reachesNobody)).toBe(false);
+  });
+
+  test('are blamed themselves while another host responds, as is the only other host', () => {
+    for (const peers of [[...silent, { ...peer, name: 'host-d' }], silent.slice(0, 1)])
+      expect(shown(peers)).toMatchObject([
+        { text: expect.stringMatching(/^Host host-b .* is not responding/) },
+      ]);
+  });
 });
 
 test("a learner's missing agent is reported only while its host is reachable", () => {
