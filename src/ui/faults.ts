@@ -6,7 +6,7 @@ import { entryOf } from '../api/problems/catalogue.ts';
 import { list } from '../api/problems/definition.ts';
 import { markExplained, type SharedProblem, sharedProblems } from '../api/problems/explain.ts';
 import { traitsOf } from '../api/problems/traits.ts';
-import type { Problem } from '../api/status.ts';
+import { type Problem, reachesNobody } from '../api/status.ts';
 import { groupBy } from '../lib/collections/group-by.ts';
 
 /** Which containers a fault affects. Hosts are given by name. */
@@ -45,6 +45,8 @@ const CONTROL_CHECKS: readonly string[] = ['D10', 'D11', 'D12', 'D13', 'D18', 'D
 /** The faults of a cluster, errors first. */
 export function findFaults(reports: readonly HostReport[]): readonly Fault[] {
   const silent = reports.filter(({ problems }) => problems === null).map(({ name }) => name);
+  const isolated = isolatedHost(reports);
+  if (isolated !== undefined) return faultsOfIsolated(isolated, silent);
   const broken = reports.flatMap(({ name, problems }) => (problems ?? []).flatMap(brokenPaths(name)));
   const pathFaults = causesOfBrokenPaths(broken, silent);
   // Match each host's problems against the causes that any host reports, because a host may notice a consequence before
@@ -66,6 +68,37 @@ export function findFaults(reports: readonly HostReport[]): readonly Fault[] {
     ...pathFaults,
     ...others.filter((one) => !isOnlyAbout(one, dead)).map(otherFault),
     ...(unmentioned.length === 0 ? [] : [silentAgents(unmentioned)]),
+  ];
+}
+
+/** The report of the host that serves the web UI, if that host reaches no other. */
+export function isolatedHost(reports: readonly HostReport[]): HostReport | undefined {
+  return reports.find(
+    ({ problems }) =>
+      problems?.some(reachesNobody) &&
+      reports.every((other) => other.problems === problems || !other.problems?.length),
+  );
+}
+
+/**
+ * The faults of a host that reaches nobody. It knows nothing about the other hosts or their quorum, so only its own
+ * problems are added.
+ */
+function faultsOfIsolated({ name, problems }: HostReport, peers: readonly string[]): readonly Fault[] {
+  const causes = (problems ?? []).filter(({ explainedBy }) => explainedBy === undefined);
+  const { text = '', fix = '' } = causes.find(reachesNobody) ?? problems?.find(reachesNobody) ?? {};
+  const own = causes.filter((one) => one.code !== 'no-quorum' && !one.peers?.length);
+  return [
+    {
+      code: 'peer-down',
+      severity: 'error',
+      text,
+      fix,
+      title: `This host, ${name}, reaches no other host`,
+      hosts: [name],
+      impact: { kind: 'paths', host: name, peers },
+    },
+    ...sharedProblems([{ name, problems: own }]).map(otherFault),
   ];
 }
 
@@ -154,7 +187,7 @@ function otherFault({ code, severity, text, fix, hosts, peers }: SharedProblem):
     text,
     fix,
     title: entry?.title ?? code,
-    hosts: peers ?? hosts,
+    hosts: peers?.length ? peers : hosts,
     impact: isLocal ? { kind: 'local', hosts } : { kind: 'none' },
   };
 }

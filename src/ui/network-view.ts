@@ -18,7 +18,7 @@ import { relayInUse } from '../api/relayed.ts';
 import type { Health, PathState, PeerStatus, Problem } from '../api/status.ts';
 import type { Restrictions } from '../config/restrictions.ts';
 import { groupBy } from '../lib/collections/group-by.ts';
-import { type Fault, findFaults } from './faults.ts';
+import { type Fault, findFaults, isolatedHost } from './faults.ts';
 import { MAP_HOSTS_MAX, PATH_LETTERS } from './path-letters.ts';
 import { type PortView, portViews } from './port-view.ts';
 
@@ -34,8 +34,11 @@ export interface HostView {
   readonly address: string | null;
   readonly behindNat: boolean;
   readonly role: MemberRole | 'leader';
-  /** The host's health. `silent`: the host does not respond. `old`: its version is too old to report its status. */
-  readonly health: Health | 'silent' | 'old' | 'maintenance' | 'gone';
+  /**
+   * The host's health. `silent`: the host does not respond. `unknown`: neither does any other, so the fault may be with
+   * the host that serves the web UI. `old`: its version is too old to report its status.
+   */
+  readonly health: Health | 'silent' | 'unknown' | 'old' | 'maintenance' | 'gone';
   readonly drained: boolean;
   readonly version: string | null;
   readonly applied: number | null;
@@ -129,20 +132,23 @@ export function networkView(answers: NetworkAnswers): NetworkView {
   const at = new Map(hosts.map(({ id }, index) => [id, index]));
   const excused = new Set(hosts.filter(isExcused).map(({ id }) => id));
   const own = hosts.find(({ id }) => id === here)?.status?.raft;
+  const reports = hosts.map(({ name, status, reason, drained, gone }) => ({
+    name,
+    problems: status?.problems ?? (reason === 'old' || drained || gone ? [] : null),
+  }));
+  const views = hosts.map((host) => hostView(host, at, excused));
+  const isIsolated = isolatedHost(reports) !== undefined;
   return {
     cluster: network.cluster.id,
     here: at.get(here) ?? 0,
     health,
     term: own?.term ?? null,
     committed: own?.commitIndex ?? null,
-    hosts: hosts.map((host) => hostView(host, at, excused)),
-    problems,
-    faults: findFaults(
-      hosts.map(({ name, status, reason, drained, gone }) => ({
-        name,
-        problems: status?.problems ?? (reason === 'old' || drained || gone ? [] : null),
-      })),
+    hosts: views.map((host) =>
+      isIsolated && host.health === 'silent' ? { ...host, health: 'unknown' } : host,
     ),
+    problems,
+    faults: findFaults(reports),
     networks: namedNetworks(answers),
     ports: portViews(hosts),
     pool: poolView(config),

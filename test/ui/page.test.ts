@@ -6,7 +6,7 @@ import { problem } from '../../src/api/problems/catalogue.ts';
 import { EXIT, TsflannelError, userError } from '../../src/lib/errors.ts';
 import { findFaults } from '../../src/ui/faults.ts';
 import type { UiQueries, UiServer } from '../../src/ui/server.ts';
-import { startBrowser } from '../support/browser.ts';
+import { startBrowser, unfold } from '../support/browser.ts';
 import {
   applicationsOf,
   connection,
@@ -15,7 +15,7 @@ import {
   sampleShops,
   serviceEntry,
 } from './sample-applications.ts';
-import { sampleNetwork } from './sample-network.ts';
+import { sampleNetwork, withDeadPath } from './sample-network.ts';
 import { samplePlatform } from './sample-platform.ts';
 import { serveSample } from './sample-server.ts';
 
@@ -267,6 +267,131 @@ describe('the web UI', () => {
     expect(await page.locator('.paths td').allTextContents()).toEqual(['host-d ↔ host-e', 'host-a']);
   });
 
+  test("runs why from a service's details, from the replica that the user picks", async () => {
+    const second = container('blog', 'web', 2, { name: 'blog-web-2' });
+    const applications = applicationsOf([web, second, db]);
+    await using _server = await open(
+      { applications: async () => applications },
+      '#/applications?service=blog/web',
+    );
+    await page.getByLabel('Source').selectOption({ index: 1 });
+    await page.getByLabel('Name or address').fill('db:5432');
+    await page.keyboard.press('Enter');
+    await page.getByText(`Host 2 cannot reach db:5432 from ${second.networks[0]?.addresses[0]}.`).waitFor();
+  });
+
+  test('finds one of six replicas by its name, address, state, id or host, and links to the others', async () => {
+    const replicas = [0, 0, 0, 1, 1, 2].map((host, at) =>
+      container('shop', 'web', host, {
+        name: `shop-web-${at + 1}`,
+        id: `${at}`.repeat(12).replace(/^./, 'f'),
+        ...(at === 4 && { state: 'stopped', exitCode: 137 }),
+      }),
+    );
+    const applications = applicationsOf([web, db, ...replicas]);
+    await using _server = await open({ applications: async () => applications });
+    const shop = page.locator('[aria-label=shop]');
+    const found = async (text: string): Promise<readonly string[]> => {
+      await page.getByRole('searchbox').fill(text);
+      return await shop.locator('td .container').allTextContents();
+    };
+    await unfold(page, 'shop');
+    await shop.locator('header').click(); // a search also unfolds what the user has folded
+    const address = replicas[5]?.networks[0]?.addresses[0] ?? '';
+    const id = 'f55555555555';
+    for (const text of ['shop-web-6', address, id, id.padEnd(64, 'a'), 'shop-web-6@host-c', '192.168.20.3'])
+      expect(await found(text), text).toEqual(['shop-web-6@host-c']);
+    expect(await page.locator('.application:has(.table) h2').allTextContents()).toEqual(['shop', 'blog']);
+    expect(await found('stopped')).toEqual(['shop-web-5@host-b']);
+
+    await found('shop');
+    expect(await shop.locator('td .container').first().getAttribute('title'), 'the worst').toBe('shop-web-5');
+    await shop.getByRole('link', { name: '+2 more' }).click();
+    await page.locator('aside').getByRole('link', { name: 'shop-web-6' }).waitFor();
+  });
+
+  test("keeps connections solid while only a host's agent is stopped, and says that containers stay connected", async () => {
+    const healthy = sampleNetwork({ hosts: 3 });
+    const problems = [problem('voter-missing', { voters: 3, missing: ['host-c'], areHostsUp: true })];
+    const view = {
+      ...healthy,
+      hosts: healthy.hosts.map((host) => (host.name === 'host-c' ? { ...host, health: 'silent' } : host)),
+      faults: findFaults([
+        { name: 'host-a', problems },
+        { name: 'host-c', problems: null },
+      ]),
+    };
+    const applications = applicationsOf([web, { ...db, stale: true }], [connection(web, db, 5432)]);
+    await using _server = await open({ view: async () => view, applications: async () => applications });
+    expect(await page.locator('.flow').getAttribute('class')).toBe('flow good');
+    expect(await page.locator('.fault').innerText()).toContain('Running containers there stay connected.');
+  });
+
+  test("keeps the keyboard within the details where they cover a phone's screen", async () => {
+    await using _server = await open(troubled(6), '', 360);
+    await page.locator('.application .name').first().press('Enter');
+    await page.locator('aside').waitFor();
+    for (let presses = 0; presses < 4; presses++) {
+      await page.keyboard.press('Shift+Tab');
+      expect(await page.locator('main :focus, body > header :focus').count()).toBe(0);
+    }
+    await page.getByRole('link', { name: 'Close' }).press('Enter');
+    await page.locator('.application .name:focus').waitFor();
+  });
+
+  test('opens at its address without the last slash', async () => {
+    await using server = await serveSample({});
+    await page.goto(`${server.url.slice(0, -1)}#/hosts`);
+    await page.locator('.card.hosts').waitFor();
+  });
+
+  test("says on a learner that the view is restricted, and shows other hosts' containers without an image", async () => {
+    const view = { ...sampleNetwork({ hosts: 4 }), here: 3 };
+    const applications = { ...applicationsOf([{ ...web, image: null }]), restricted: true };
+    await using _server = await open({ view: async () => view, applications: async () => applications });
+    expect(await page.locator('footer').textContent()).toContain('This host is a learner');
+    expect(await page.title()).toBe('tsflannel: host-d');
+    await page.getByTitle('blog-web-1').click();
+    await page.locator('aside').waitFor();
+    expect(await page.locator('aside dt').allTextContents()).toEqual(
+      expect.arrayContaining(['State', 'Host']),
+    );
+    expect(await page.locator('aside dt').allTextContents()).not.toContain('Image');
+  });
+
+  test('draws a path that works in one direction as two different halves of a line', async () => {
+    const view = withDeadPath(sampleNetwork({ hosts: 3 }), 0, 1);
+    await using _server = await open({ view: async () => view }, '#/hosts');
+    const half = (title: string) => page.locator('line', { hasText: title }).getAttribute('class');
+    expect([await half('host-a to host-b'), await half('host-b to host-a')]).toEqual([
+      'path down',
+      'path direct',
+    ]);
+  });
+
+  test('draws a matrix for more than 20 hosts, whose cells show each direction and open their host', async () => {
+    const view = withDeadPath(sampleNetwork({ hosts: 21 }), 2, 5);
+    await using _server = await open({ view: async () => view }, '#/hosts');
+    const canvas = page.locator('canvas');
+    const isDead = (row: number, column: number): Promise<boolean> =>
+      canvas.evaluate(
+        (element: HTMLCanvasElement, { row, column }) => {
+          const cell = element.width / 21;
+          const pixel = element.getContext('2d')?.getImageData(column * cell + 3, row * cell + 3, 1, 1).data;
+          const colour = [...(pixel ?? [])].slice(0, 3).map((part) => part.toString(16).padStart(2, '0'));
+          return `#${colour.join('')}` === getComputedStyle(element).getPropertyValue('--down').trim();
+        },
+        { row, column },
+      );
+    expect([await isDead(2, 5), await isDead(5, 2)]).toEqual([true, false]);
+    const cell = ((await canvas.boundingBox())?.width ?? 0) / 21;
+    const position = { x: 5.5 * cell, y: 2.5 * cell };
+    await canvas.hover({ position });
+    expect(await canvas.getAttribute('title')).toBe('host-c to host-f: down');
+    await canvas.click({ position });
+    await page.locator('aside h2', { hasText: 'host-c' }).waitFor();
+  });
+
   test('shows markup in any name as text', async () => {
     const text = '<img src=x>"&#/?';
     const odd = container(text, text, 0, { image: text, network: text, node: { id: '0', name: text } });
@@ -312,7 +437,7 @@ describe('the web UI', () => {
     await using _server = await open({ view });
     await expect.poll(() => pending.size, { timeout: 30_000 }).toBe(2);
     await setHidden(true);
-    await expect.poll(() => pending.size, { timeout: 20_000 }).toBe(0); // before a long poll ends by itself
+    await expect.poll(() => pending.size, { timeout: 20_000 }).toBe(0);
     isGone = true;
     await setHidden(false);
     await page.getByRole('alert').getByText('No agent runs.').waitFor();
@@ -371,6 +496,7 @@ describe('web UI access control', () => {
     expect(await answered('view')).toBe(200);
     expect(await answered('view', { origin: `http://${host}` })).toBe(200);
     expect(await answered('/')).toBe(404);
+    expect(await answered('/wrong')).toBe(404);
     expect(await answered('/wrong/view')).toBe(404);
     expect(await answered('/wrong/applications')).toBe(404);
     expect(await answered(`${server.url}/`)).toBe(404);

@@ -131,12 +131,13 @@ export function sampleShops({ hosts, shops = 1, scale = 1, isTroubled = false }:
     for (const [service, [replicas]] of Object.entries(SERVICES))
       for (let replica = 1; replica <= replicas * scale; replica++) {
         const host = (shop * 7 + (containers.length % 6)) % hosts;
+        const lost = host === hosts - 2 && { stale: true, unavailable: true };
         const trouble: Partial<Container> = {
-          stale: host === hosts - 2,
+          ...lost,
           ...(service === 'web' && replica === 2 && { health: 'unhealthy' }),
           ...(service === 'cache' && { state: 'stopped', exitCode: 137 }),
         };
-        const own = isTroubled && (shop === 0 ? trouble : { stale: host === hosts - 2 });
+        const own = isTroubled && (shop === 0 ? trouble : lost);
         containers.push(
           container(project, service, host, { name: `${project}-${service}-${replica}`, network, ...own }),
         );

@@ -96,6 +96,15 @@ export function sampleNetwork({
   };
 }
 
+/** The network in which the host with the index `from` alone reports its path to `to` as down. */
+export function withDeadPath(view: NetworkView, from: number, to: number): NetworkView {
+  const cut = (host: HostView): HostView => ({
+    ...host,
+    paths: [...host.paths].with(to, PATH_LETTERS.down).join(''),
+  });
+  return { ...view, hosts: view.hosts.map((host, at) => (at === from ? cut(host) : host)) };
+}
+
 /** What each host reports when `silent` is dead and the tunnel port of the last host is closed. */
 function problemsOf(name: string, names: readonly string[], silent: string): readonly Problem[] {
   const [closed = '', tunnel] = [names.at(-1), { name: 'VXLAN', port: 8472 }];

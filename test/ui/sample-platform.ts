@@ -45,7 +45,7 @@ export function samplePlatform(state: 'healthy' | 'killed db' | 'dead host'): Ap
   const containers = Object.entries(HOSTS).flatMap(([service, hosts]) =>
     hosts.map((host) =>
       container('shop', service, host, {
-        stale: state === 'dead host' && host === 1,
+        ...(state === 'dead host' && host === 1 && { stale: true, unavailable: true }),
         ...(state === 'killed db' && service === 'db' && killed),
       }),
     ),

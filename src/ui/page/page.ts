@@ -8,21 +8,22 @@ import type { NetworkView } from '../network-view.ts';
 import { byId, render } from './dom.ts';
 import { h } from './element.ts';
 import { type Cluster, describeCluster } from './model/cluster.ts';
-import { whyQuery } from './model/flows.ts';
 import { ALL_FOLDED, toggled, unfoldNotable } from './model/folding.ts';
+import { type Feed, type Outdated, outdatedState } from './model/freshness.ts';
 import type { Condition } from './model/health.ts';
-import { overallCondition } from './model/impact.ts';
+import { overallCondition, stateDigest } from './model/impact.ts';
 import { EMPTY_LAYOUT, type Layout, layOut } from './model/layout.ts';
 import { detailsKey, formatRoute, parseRoute, type Route, viewUrl } from './model/route.ts';
 import { containerKey } from './model/services.ts';
-import { ask, type Failure, follow, poll, type Query, type Result } from './server-client.ts';
+import { ask, follow, poll, type Query } from './server-client.ts';
 import { alerts } from './views/alerts.ts';
 import { applicationsView } from './views/applications.ts';
 import { details } from './views/details.ts';
+import { diagnoseFlow } from './views/diagnosis.ts';
 import { viewLinks } from './views/header.ts';
 import { hostsView } from './views/hosts.ts';
-import { condition, note } from './views/parts.ts';
-import type { Diagnosis, HostDetails, Screen } from './views/screen.ts';
+import { condition, outdatedNote } from './views/parts.ts';
+import type { Diagnosis, HostDetails, Run, Screen } from './views/screen.ts';
 
 const [main, panel, search] = [byId('view'), byId('details'), byId('search') as HTMLInputElement];
 const NO_APPLICATIONS = describeCluster({
@@ -36,40 +37,60 @@ const NO_APPLICATIONS = describeCluster({
 let route = parseRoute(location.hash);
 let network: NetworkView | null = null;
 let cluster: Cluster | null = null;
-/** The current failure of each polled resource (`view`, `applications`). The resource's last data stays on the page. */
-const failures = new Map<string, Failure>();
+/** The state of each followed document (`view`, `applications`). Its last data stays on the page after a failure. */
+const feeds = new Map<string, Feed>();
+/** Whether the page was outdated when it was last drawn. */
+let isDrawnOutdated = false;
 const layouts = new Map<string, Layout>();
 let folding = ALL_FOLDED;
 
 /** The state of the open details panel. */
 interface Opened {
   host: Screen['host'];
-  results: Screen['results'];
+  runs: Screen['runs'];
+  /** Ends the request of each running diagnosis. */
+  readonly requests: Map<Diagnosis, AbortController>;
   /** Ends the polling of the host's status; null while there is none. */
   polling: AbortController | null;
   hasFocused: boolean;
 }
-const newlyOpened = (): Opened => ({ host: null, results: {}, polling: null, hasFocused: false });
+const newlyOpened = (): Opened => ({
+  host: null,
+  runs: {},
+  requests: new Map(),
+  polling: null,
+  hasFocused: false,
+});
 let opened = newlyOpened();
 /** The element that gets the focus back when the details are closed. */
 let opener: Element | null = null;
 let following = new AbortController();
 
+function currentOutdated(): Outdated | null {
+  return outdatedState([...feeds.values()], Date.now());
+}
+
+/** Redraws if the data has become outdated or current, and to count up its age. */
+function drawAge(): void {
+  if (isDrawnOutdated || currentOutdated() !== null) draw();
+}
+
 function draw(): void {
-  const [failure] = failures.values();
-  const state = stateOfPage();
+  const outdated = currentOutdated();
+  isDrawnOutdated = outdated !== null;
+  const state = stateOfPage(outdated);
   document.title = `${state.tone === 'bad' ? '! ' : ''}tsflannel: ${network?.hosts[network.here]?.name ?? ''}`;
   document.body.classList.toggle('with-details', detailsKey(route) !== '');
   render(byId('views'), viewLinks(route));
   render(byId('summary'), condition(state));
-  const screen = currentScreen();
+  const screen = currentScreen(outdated);
   const isReady = screen !== null && (cluster !== null || route.view === 'hosts');
   const view = route.view === 'hosts' ? hostsView : applicationsView;
   const focused = document.activeElement;
   render(main, [
-    failure !== undefined && h('div', { key: 'failure', role: 'alert' }, note('bad', failure)),
+    outdated !== null && h('div', { key: 'outdated', role: 'alert' }, outdatedNote(outdated)),
     isReady &&
-      h('div', { class: failures.has('view') ? 'view outdated' : 'view' }, alerts(screen), view(screen)),
+      h('div', { class: outdated === null ? 'view' : 'view outdated' }, alerts(screen), view(screen)),
   ]);
   // Restore the focus, which a row loses when rendering moves it.
   if (focused instanceof HTMLElement && focused !== document.activeElement)
@@ -78,18 +99,20 @@ function draw(): void {
   if (isReady) serveDetails(screen);
 }
 
-function stateOfPage(): Condition {
-  if (failures.size > 0) return { tone: 'bad', text: 'Not updating' };
-  return network === null
-    ? { tone: 'stale', text: 'Querying the hosts…' }
-    : overallCondition(network, cluster);
+function stateOfPage(outdated: Outdated | null): Condition {
+  if (outdated !== null) return { tone: 'bad', text: 'Not updating' };
+  const state = network && overallCondition(network, cluster);
+  // Without the connections, the page cannot know that nothing fails.
+  if (state === null || (state.tone === 'good' && cluster === null))
+    return { tone: 'stale', text: 'Querying the hosts…' };
+  return state;
 }
 
-function currentScreen(): Screen | null {
+function currentScreen(outdated: Outdated | null): Screen | null {
   if (network === null) return null;
-  const { host, results } = opened;
+  const { host, runs } = opened;
   return {
-    ...{ route, network, cluster: cluster ?? NO_APPLICATIONS, host, results, diagnose },
+    ...{ route, network, cluster: cluster ?? NO_APPLICATIONS, host, runs, outdated, diagnose },
     width: main.clientWidth,
     layOut: (application, nodes, links) => {
       const layout = layOut(nodes, links, layouts.get(application) ?? EMPTY_LAYOUT);
@@ -97,7 +120,7 @@ function currentScreen(): Screen | null {
       return layout;
     },
     fold: (rows) => {
-      folding = unfoldNotable(folding, rows);
+      folding = unfoldNotable(folding, rows, route.q.trim() !== '');
       return folding;
     },
     toggle: (application) => {
@@ -111,7 +134,8 @@ function currentScreen(): Screen | null {
  * Sets up a newly opened details panel: focuses it, scrolls the selected box into view, polls the host's status, and
  * runs `why` for a failing flow.
  */
-function serveDetails({ network, cluster }: Screen): void {
+function serveDetails(screen: Screen): void {
+  const { network, cluster } = screen;
   const mine = opened;
   if (!mine.hasFocused) {
     panel.querySelector('aside')?.focus({ preventScroll: true });
@@ -129,8 +153,7 @@ function serveDetails({ network, cluster }: Screen): void {
     });
   }
   const flow = cluster.flows.find(({ key }) => key === route.flow);
-  if (flow !== undefined && isFailing(flow) && mine.results.why === undefined)
-    diagnose('why', whyQuery(flow));
+  if (flow !== undefined && isFailing(flow) && mine.runs.why === undefined) diagnoseFlow(screen, flow);
 }
 
 /**
@@ -143,15 +166,20 @@ function revealSelection(): void {
   for (const element of [box, clicked]) element?.scrollIntoView({ block: 'nearest', inline: 'nearest' });
 }
 
-function diagnose(kind: Diagnosis, query: Query): void {
+function diagnose(kind: Diagnosis, subject: string, query: Query): void {
   const mine = opened;
-  if (mine.results[kind] === 'running') return;
-  const report = (result: Result<unknown> | 'running'): void => {
-    mine.results = { ...mine.results, [kind]: result };
+  const request = new AbortController();
+  mine.requests.get(kind)?.abort();
+  mine.requests.set(kind, request);
+  const report = (end: Run['end']): void => {
+    mine.runs = { ...mine.runs, [kind]: { subject, end } };
     draw();
   };
-  report('running');
-  void ask(kind, query).then(report);
+  report(null);
+  void ask(kind, query, request.signal, 'diagnosis').then((result) => {
+    if (request.signal.aborted || network === null) return;
+    report({ result, atMs: Date.now(), state: stateDigest(network, cluster ?? NO_APPLICATIONS) });
+  });
 }
 
 function show(next: Route): void {
@@ -160,13 +188,17 @@ function show(next: Route): void {
   if (search.value !== next.q) search.value = next.q;
   if (viewUrl(next) !== viewUrl(before)) {
     layouts.clear();
-    folding = { ...ALL_FOLDED, chosen: folding.chosen };
+    // A search also unfolds what the user has folded.
+    const isSearch = next.q !== before.q && next.q !== '';
+    const chosen = [...folding.chosen].filter(([, isOpen]) => isOpen || !isSearch);
+    folding = { ...ALL_FOLDED, chosen: new Map(chosen) };
     scrollTo(0, 0);
   }
   const hasOtherDetails = detailsKey(next) !== detailsKey(before);
   if (hasOtherDetails) {
     if (!panel.contains(document.activeElement) && detailsKey(next) !== '') opener = document.activeElement;
     opened.polling?.abort();
+    for (const request of opened.requests.values()) request.abort();
     opened = newlyOpened();
   }
   draw();
@@ -183,11 +215,13 @@ function followWhileVisible(): void {
   following = new AbortController();
   const keep = <T>(name: string, store: (value: T) => void): void =>
     void follow<T>(name, following.signal, (result) => {
-      if ('failure' in result) failures.set(name, result.failure);
-      else {
-        failures.delete(name);
-        store(result.value);
+      if ('failure' in result) {
+        feeds.set(name, { confirmedMs: feeds.get(name)?.confirmedMs ?? null, failure: result.failure });
+        return draw();
       }
+      feeds.set(name, { confirmedMs: Date.now(), failure: null });
+      if (result.value === null) return drawAge();
+      store(result.value);
       draw();
     });
   keep<NetworkView>('view', (value) => {
@@ -196,6 +230,7 @@ function followWhileVisible(): void {
   keep<Applications>('applications', (value) => {
     cluster = describeCluster(value);
   });
+  drawAge();
 }
 
 search.addEventListener('input', () => {
@@ -214,5 +249,6 @@ addEventListener('resize', draw);
 // The matrix is a canvas, which does not follow the style sheet by itself.
 matchMedia('(prefers-color-scheme: dark)').addEventListener('change', draw);
 document.addEventListener('visibilitychange', followWhileVisible);
+setInterval(() => document.hidden || drawAge(), 1_000);
 show(route);
 followWhileVisible();

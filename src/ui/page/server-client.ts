@@ -1,12 +1,19 @@
 /** The web UI's requests to `tsflannel ui`. The server reads from the agents only while a request is open. */
 import type { UserError } from '../../lib/errors.ts';
+import { CURRENT_MS } from './model/freshness.ts';
 
 export type Failure = Pick<UserError, 'text' | 'fix'>;
 export type Query = Readonly<Record<string, string>>;
 export type Result<T> = { readonly value: T } | { readonly failure: Failure };
 
 const PAUSE_MS = 1_000;
-const STOPPED: Failure = { text: '"tsflannel ui" has stopped.', fix: 'Start it again and open the new URL.' };
+/** A stalled tunnel gives no error, so every request has a timeout. A diagnosis may wait for several hosts in turn. */
+const TIMEOUT_MS = { read: CURRENT_MS, diagnosis: 60_000 } as const;
+/** A browser cannot tell a closed tunnel from a command that has ended. */
+const UNREACHABLE: Failure = {
+  text: 'No response from "tsflannel ui".',
+  fix: 'Check your SSH tunnel, and that the command is still running. This page keeps trying.',
+};
 const EXPIRED: Failure = {
   text: 'This URL is no longer valid.',
   fix: 'Open the URL that "tsflannel ui" printed.',
@@ -15,23 +22,34 @@ const EXPIRED: Failure = {
 export async function ask<T>(
   name: string,
   query: Query,
-  signal: AbortSignal | null = null,
+  signal: AbortSignal,
+  kind: keyof typeof TIMEOUT_MS = 'read',
 ): Promise<Result<T>> {
+  const request = new AbortController();
+  const abort = (): void => request.abort();
+  const timer = setTimeout(abort, TIMEOUT_MS[kind]);
+  signal.addEventListener('abort', abort);
   try {
-    const response = await fetch(`${name}?${new URLSearchParams(query)}`, { signal });
+    const response = await fetch(`${name}?${new URLSearchParams(query)}`, { signal: request.signal });
     if (response.status === 404) return { failure: EXPIRED };
     const document = response.status === 204 ? null : await response.json();
     return response.ok ? { value: document } : { failure: document };
   } catch {
-    return { failure: STOPPED };
+    return { failure: UNREACHABLE };
+  } finally {
+    clearTimeout(timer);
+    signal.removeEventListener('abort', abort);
   }
 }
 
-/** Reports each new version of a document, and each failure to read it, until `signal` is aborted. */
+/**
+ * Reports each new version of a document, null if the last one is still current, and each failure to read it, until
+ * `signal` is aborted.
+ */
 export async function follow<T>(
   name: string,
   signal: AbortSignal,
-  report: (result: Result<T>) => void,
+  report: (result: Result<T | null>) => void,
 ): Promise<void> {
   for (let after = ''; !signal.aborted; ) {
     const result = await ask<{ version: string; view: T } | null>(name, { after }, signal);
@@ -40,9 +58,9 @@ export async function follow<T>(
       report(result);
       after = '';
       await pause();
-    } else if (result.value !== null) {
-      after = result.value.version;
-      report({ value: result.value.view });
+    } else {
+      after = result.value?.version ?? after;
+      report({ value: result.value?.view ?? null });
     }
   }
 }

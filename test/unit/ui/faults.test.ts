@@ -102,3 +102,21 @@ test('the divergences of different pairs of hosts are separate faults', () => {
     { text: ac.text, hosts: ['a', 'c'] },
   ]);
 });
+
+test('a host that reaches nobody has one fault, which blames neither the other hosts nor their quorum', () => {
+  const cutOff = { host: 'a', peers: 2 };
+  const problems = [
+    problem('no-quorum', { voters: 3, missing: ['b', 'c'] }),
+    ...['b', 'c'].map((name) =>
+      problem('peer-down', { name, fault: { kind: 'host-down', host: name, address: null }, cutOff }),
+    ),
+  ];
+  expect(faultsOf({ a: problems, b: null, c: null })).toMatchObject([
+    { title: 'This host, a, reaches no other host', hosts: ['a'] },
+  ]);
+});
+
+test('an election without a missing voter is a fault of the hosts that report it', () => {
+  const problems = [problem('no-quorum', { voters: 3, missing: [] })];
+  expect(faultsOf({ a: problems, b: problems })).toMatchObject([{ hosts: ['a', 'b'] }]);
+});

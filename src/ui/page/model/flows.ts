@@ -29,7 +29,7 @@ export interface Flow extends Pick<Connection, 'protocol' | 'outcome' | 'cause'>
   readonly via: string | null;
   readonly port: string;
   /**
-   * True if each connection has an end that is stopped, gone or out of contact. Conntrack lists such
+   * True if each connection has an end that is stopped, gone or on a lost host. Conntrack lists such
    * connections long after they have ended.
    */
   readonly isCut: boolean;
@@ -98,7 +98,9 @@ export function groupFlows(
   const hasEnded = (connection: Connection, side: 'client' | 'server'): boolean => {
     const key = endKey(connection[side]);
     const container = serviceOf.get(key)?.containers.find((each) => containerKey(each) === key);
-    return container ? container.stale || container.state === 'stopped' : isGone(connection, side);
+    return container
+      ? container.unavailable === true || container.state === 'stopped'
+      : isGone(connection, side);
   };
   const described = connections.map((connection) => {
     const [client, server] = [partyOf(connection, 'client'), partyOf(connection, 'server')];

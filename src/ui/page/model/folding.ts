@@ -25,13 +25,13 @@ export interface Row {
 export const ALL_FOLDED: Folding = { chosen: new Map(), automatic: new Set() };
 
 /**
- * Unfolds the applications with a fault, the first application when the view opens, and a search's only result: at most
+ * Unfolds the applications with a fault, the first application when the view opens, and the results of a search: at most
  * `AUTOMATIC_MAX` of them.
  */
-export function unfoldNotable(folding: Folding, rows: readonly Row[]): Folding {
+export function unfoldNotable(folding: Folding, rows: readonly Row[], isSearch = false): Folding {
   const showsFirst = folding.automatic.size === 0 || rows.length === 1;
   const notable = rows.filter(
-    ({ tone }, at) => (showsFirst && at === 0) || tone === 'bad' || tone === 'stale',
+    ({ tone }, at) => isSearch || (showsFirst && at === 0) || tone === 'bad' || tone === 'stale',
   );
   const keys = notable.slice(0, AUTOMATIC_MAX).map(({ key }) => key);
   return { ...folding, automatic: new Set([...folding.automatic, ...keys]) };

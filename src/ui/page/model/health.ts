@@ -72,6 +72,7 @@ export const HOST_CONDITIONS: Readonly<Record<HostView['health'], Condition>> = 
   degraded: { tone: 'warn', text: 'degraded' },
   'no-quorum': { tone: 'bad', text: 'no quorum' },
   silent: { tone: 'bad', text: 'not responding' },
+  unknown: { tone: 'stale', text: 'unknown' },
   gone: { tone: 'off', text: 'gone' },
   maintenance: { tone: 'off', text: 'in maintenance' },
   old: { tone: 'stale', text: 'older version' },

@@ -6,7 +6,8 @@ import type { NetworkView } from '../../network-view.ts';
 import type { Cluster } from './cluster.ts';
 import type { Flow } from './flows.ts';
 import { type Condition, containerCondition } from './health.ts';
-import { hostsOf, type Service } from './services.ts';
+import { isWorking, kindOf } from './path-kinds.ts';
+import { containerKey, hostsOf, type Service } from './services.ts';
 import { count, distinct } from './words.ts';
 
 /** The services that run on the fault's hosts, and the services whose connections the fault interrupts. */
@@ -34,7 +35,31 @@ function cuts(impact: Impact, { client, server, outcome, unavailableHost }: Conn
   const from = client.node?.name ?? '';
   const to = server.node?.name ?? '';
   const { host, peers } = impact;
+  if (from === host && unavailableHost && peers.includes(unavailableHost.name)) return true;
   return (from === host && peers.includes(to)) || (to === host && peers.includes(from));
+}
+
+/** Whether the fault is only that agents are not responding, on hosts to which this one still has a working path. */
+export function isOnlyAgentDown({ impact, hosts: names }: Fault, { hosts, here }: NetworkView): boolean {
+  const own = hosts[here];
+  const isReached = (name: string): boolean => {
+    const at = hosts.findIndex((host) => host.name === name);
+    return own !== undefined && hosts[at]?.health === 'silent' && isWorking(kindOf(own, at));
+  };
+  return impact.kind === 'none' && names.every(isReached);
+}
+
+/** A text that changes when a fault or a failing connection begins or ends, or the state of a container changes. */
+export function stateDigest({ faults }: NetworkView, { containers, flows }: Cluster): string {
+  const states = containers.map((each) => [
+    containerKey(each),
+    each.state,
+    each.health,
+    each.stale,
+    each.startedAt,
+  ]);
+  const failures = flows.filter(isFailing).map(({ key }) => key);
+  return JSON.stringify([faults.map(({ code, hosts }) => [code, hosts]), failures, states]);
 }
 
 /** The failing flows, each with only those of its connections that no fault explains. */
@@ -48,10 +73,11 @@ export function unexplainedFailures(flows: readonly Flow[], faults: readonly Fau
 }
 
 /** The most serious problem, in a few words. Users stop containers on purpose, so a stopped one does not count. */
-export function overallCondition({ health, faults }: NetworkView, cluster: Cluster | null): Condition {
+export function overallCondition({ health, faults, hosts }: NetworkView, cluster: Cluster | null): Condition {
   const errors = faults.filter(({ severity }) => severity === 'error').length;
   const failures = unexplainedFailures(cluster?.flows ?? [], faults).length;
   const unhealthy = cluster?.containers.filter((each) => containerCondition(each).tone === 'bad').length ?? 0;
+  if (hosts.some((host) => host.health === 'unknown')) return { tone: 'bad', text: 'This host is cut off' };
   if (health === 'no-quorum') return { tone: 'bad', text: 'No quorum' };
   if (errors > 0) return { tone: 'bad', text: count(errors, 'fault') };
   if (failures > 0) return { tone: 'bad', text: count(failures, 'failing connection') };

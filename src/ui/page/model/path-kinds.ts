@@ -30,6 +30,10 @@ export function kindOf({ paths, relays }: HostView, to: number): PathStyle | nul
   return style === STYLES.wireguard && to in relays ? STYLES.relayed : style;
 }
 
+export function isWorking(kind: PathStyle | null): boolean {
+  return kind !== null && ![STYLES.unknown, STYLES.unproven, STYLES.down].includes(kind);
+}
+
 /** How many paths of each kind a host has, without the kinds of which it has none. */
 export function pathCounts(host: HostView): readonly (readonly [PathStyle, number])[] {
   const counts = new Map<PathStyle | null, number>();

@@ -14,6 +14,8 @@ export interface Service {
   /** The key and the name of its application. */
   readonly app: Pick<Application, 'key' | 'name'>;
   readonly containers: readonly Container[];
+  /** The containers that a search has singled out, the best matches first; left out if it found the whole service. */
+  readonly matches?: readonly Container[];
   readonly condition: Condition;
   /** The service addresses of which its containers are replicas, running or not. */
   readonly addresses: readonly ServiceEntry[];
@@ -122,32 +124,4 @@ export function isReplica(
 ): boolean {
   const own = networks.find((each) => each.name === network)?.addresses;
   return own !== undefined && (replicaOf === name || replicas.some(({ address }) => own.includes(address)));
-}
-
-/** The applications on `network` ('' for any), each with only the services that `text` finds. */
-export function filterApplications(
-  applications: readonly Application[],
-  text: string,
-  network: string,
-): readonly Application[] {
-  const words = text.toLowerCase().split(/\s+/).filter(Boolean);
-  const isFound = (service: Service): boolean => {
-    if (network !== '' && !networksOf(service.containers).includes(network)) return false;
-    const haystack = words.length === 0 ? '' : searchText(service);
-    return words.every((word) => haystack.includes(word));
-  };
-  return applications
-    .map((each) => ({ ...each, services: each.services.filter(isFound) }))
-    .filter(({ services }) => services.length > 0);
-}
-
-function searchText({ name, app, containers, condition, addresses }: Service): string {
-  const details = containers.flatMap(({ name, node, image, networks }) => [
-    name,
-    node.name,
-    image,
-    ...networks.flatMap((network) => [network.name, ...network.addresses]),
-  ]);
-  const balanced = addresses.flatMap((entry) => [entry.name, entry.address]);
-  return [name, app.name, condition.text, ...balanced, ...details].join(' ').toLowerCase();
 }

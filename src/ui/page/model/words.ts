@@ -19,8 +19,8 @@ export function shorten(name: string, max: number): string {
 }
 
 /** The time of day, with the date unless it is today's. */
-export function timeText(iso: string, now = new Date()): string {
-  const time = new Date(iso);
+export function timeText(at: string | number, now = new Date()): string {
+  const time = new Date(at);
   const clock = { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' } as const;
   const isToday = time.toDateString() === now.toDateString();
   return time.toLocaleString(

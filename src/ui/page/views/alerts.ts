@@ -7,16 +7,17 @@ import { groupBy } from '../../../lib/collections/group-by.ts';
 import type { Fault } from '../../faults.ts';
 import { type Content, h } from '../element.ts';
 import { type Flow, fullName, OUTCOME_WORDS, serverKey, targetText } from '../model/flows.ts';
-import { affectedServices, unexplainedFailures } from '../model/impact.ts';
+import { affectedServices, isOnlyAgentDown, unexplainedFailures } from '../model/impact.ts';
 import { detailsUrl, formatRoute, NO_FILTER, type Route } from '../model/route.ts';
 import { isComposeService, type Service } from '../model/services.ts';
 import { count, distinct } from '../model/words.ts';
-import { folded, hostLink, mark, quiet, serviceLink, some } from './parts.ts';
+import { folded, hostLink, mark, quiet, row, serviceLink, some } from './parts.ts';
 import type { Screen } from './screen.ts';
 
 const SHOWN_MAX = 3;
 const FOLDED_MAX = 100;
 const NAMES_MAX = 6;
+const STILL_CONNECTED = 'Only the agent is missing. Running containers there stay connected.';
 
 export function alerts(screen: Screen): Content {
   const { faults } = screen.network;
@@ -48,16 +49,18 @@ export function alerts(screen: Screen): Content {
   );
 }
 
-function faultCard({ route, cluster }: Screen, fault: Fault): Content {
+function faultCard({ route, network, cluster }: Screen, fault: Fault): Content {
   const { code, severity, title, text, fix, hosts, impact } = fault;
   const tone = severity === 'error' ? 'bad' : 'warn';
   const services = affectedServices(fault, cluster);
-  const hostLinks = some(hosts, NAMES_MAX, (name) => hostLink(route, name));
+  const allHosts = formatRoute({ ...route, ...NO_FILTER, view: 'hosts' });
+  const hostLinks = some(hosts, NAMES_MAX, allHosts, (name) => hostLink(route, name));
   return h(
     'article',
     { key: `${code} ${hosts[0]}`, class: `alert fault ${tone}` },
     h('h2', {}, mark(tone, severity), title),
     h('p', {}, text),
+    isOnlyAgentDown(fault, network) && h('p', { key: 'connected' }, STILL_CONNECTED),
     services.length > 0 &&
       h(
         'p',
@@ -81,9 +84,9 @@ function faultCard({ route, cluster }: Screen, fault: Fault): Content {
 
 /** Names the services, or their applications if they are many. */
 function affected(route: Route, services: readonly Service[]): Content {
-  if (services.length <= NAMES_MAX)
-    return some(services, NAMES_MAX, (service) => serviceLink(route, service));
-  return some([...groupBy(services, ({ app }) => app.key).values()], NAMES_MAX, (same) => {
+  if (services.length <= NAMES_MAX) return row(services.map((service) => serviceLink(route, service)));
+  const all = formatRoute({ ...route, ...NO_FILTER, view: 'applications' });
+  return some([...groupBy(services, ({ app }) => app.key).values()], NAMES_MAX, all, (same) => {
     const [{ app }] = same;
     const href = formatRoute({ ...route, ...NO_FILTER, view: 'applications', app: app.key });
     const noun = same.some(isComposeService) ? 'Compose service' : 'container';

@@ -1,17 +1,18 @@
 /** The first screen: a row for each application, problems first, which unfolds to a map and a table. */
 
+import type { Container } from '../../../api/applications.ts';
 import { BRIDGE_TRAFFIC, hostsHidingTraffic } from '../../../api/bridge-traffic.ts';
 import { isFailing } from '../../../api/connections.ts';
 import { groupBy } from '../../../lib/collections/group-by.ts';
 import { type Content, h } from '../element.ts';
 import { type Flow, flowCondition, targetName, targetText, worstFirst } from '../model/flows.ts';
 import { isUnfolded } from '../model/folding.ts';
-import { type Condition, groupCondition, rank } from '../model/health.ts';
+import { type Condition, containerCondition, groupCondition, rank } from '../model/health.ts';
 import { detailsUrl, formatRoute, NO_FILTER } from '../model/route.ts';
+import { filterApplications } from '../model/search.ts';
 import {
   type Application,
   containersOf,
-  filterApplications,
   hostsOf,
   isComposeService,
   networksOf,
@@ -38,13 +39,15 @@ import { serviceMap } from './service-map.ts';
 
 const ROWS_MAX = 120;
 const NETWORK_LINKS_MAX = 6;
+/** The most links in a cell of the table. */
+const LINKS_MAX = 4;
 
 export function applicationsView(screen: Screen): Content {
   const { route, cluster } = screen;
   const ports = route.app === '' && portsCard(screen.network.ports);
   if (cluster.containers.length === 0) return [noContainers(), ports, blindSpots(screen)];
   const chosen = cluster.applications.filter(({ key }) => route.app === '' || key === route.app);
-  const found = filterApplications(chosen, route.q, route.network);
+  const found = filterApplications(chosen, route.q, route.network, screen.network.hosts);
   const outgoing = groupBy(cluster.flows, ({ client }) => client.key);
   const flowsOf = ({ key }: Service): readonly Flow[] => outgoing.get(key) ?? [];
   return [
@@ -214,6 +217,7 @@ function serviceTable({ route, cluster }: Screen, services: readonly Service[], 
   const targets = (service: Service): readonly (readonly [Flow, ...Flow[]])[] => [
     ...groupBy(worstFirst(flowsOf(service)), targetName).values(),
   ];
+  const detailsOf = ({ key }: Service): string => detailsUrl(route, 'service', key);
   const byHealth = services.toSorted((a, b) => rank(a.condition.tone) - rank(b.condition.tone));
   // Sort by health only if the table is so long that its end is cut off. Otherwise rows keep their order.
   return table(services.length > 50 ? byHealth : services, ({ key }) => key, [
@@ -242,10 +246,23 @@ function serviceTable({ route, cluster }: Screen, services: readonly Service[], 
     },
     {
       title: 'Containers on',
-      cell: ({ containers }) => some(containers, 4, (each) => containerLink(route, each, each.node.name)),
+      cell: (service) =>
+        some(
+          service.matches ?? worstContainersFirst(service.containers),
+          LINKS_MAX,
+          detailsOf(service),
+          (each) =>
+            containerLink(route, each, service.matches ? `${each.name}@${each.node.name}` : each.node.name),
+        ),
     },
-    { title: 'Talks to', cell: (service) => some(targets(service), 4, target) },
+    { title: 'Talks to', cell: (service) => some(targets(service), LINKS_MAX, detailsOf(service), target) },
   ]);
+}
+
+/** Sorts by health only if some containers do not fit into their cell. Otherwise they keep their order. */
+function worstContainersFirst(containers: readonly Container[]): readonly Container[] {
+  const rankOf = (container: Container): number => rank(containerCondition(container).tone);
+  return containers.length > LINKS_MAX ? containers.toSorted((a, b) => rankOf(a) - rankOf(b)) : containers;
 }
 
 /** A footer that lists why containers or connections may be missing from the view. */

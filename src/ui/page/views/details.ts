@@ -13,14 +13,13 @@ import {
   portText,
   targetName,
   targetText,
-  whyQuery,
   worstFirst,
 } from '../model/flows.ts';
 import { containerCondition } from '../model/health.ts';
 import { detailsKey, detailsUrl, type Route, viewUrl } from '../model/route.ts';
 import { containerKey, networksOf, type Service, serviceKind } from '../model/services.ts';
 import { distinct, timeText } from '../model/words.ts';
-import { whyForm, whyResult } from './diagnosis.ts';
+import { diagnoseFlow, sourcesOf, whyForm, whyResult } from './diagnosis.ts';
 import { hostDetails, paths } from './host-details.ts';
 import {
   condition,
@@ -28,26 +27,25 @@ import {
   facts,
   hostLink,
   lastSeenText,
+  outdatedNote,
   quiet,
+  row,
   section,
   serviceLink,
-  some,
   table,
 } from './parts.ts';
 import type { Screen } from './screen.ts';
-
-const SERVERS_MAX = 4;
 
 export function details(screen: Screen): Content {
   const { route, network, cluster } = screen;
   if (route.host !== '') {
     const host = network.hosts.find(({ name }) => name === route.host);
-    return panel(route, 'Host', route.host, host && hostDetails(screen, host));
+    return panel(screen, 'Host', route.host, host && hostDetails(screen, host));
   }
   if (route.container !== '') {
     const found = cluster.containers.find((each) => containerKey(each) === route.container);
     return panel(
-      route,
+      screen,
       'Container',
       found?.name ?? route.container,
       found && containerDetails(screen, found),
@@ -56,24 +54,29 @@ export function details(screen: Screen): Content {
   if (route.service !== '') {
     const found = cluster.services.find(({ key }) => key === route.service);
     const kind = found ? serviceKind([found]) : 'Compose service';
-    return panel(route, kind, found?.name ?? route.service, found && serviceDetails(screen, found));
+    return panel(screen, kind, found?.name ?? route.service, found && serviceDetails(screen, found));
   }
   if (route.flow === '') return null;
   const flow = cluster.flows.find(({ key }) => key === route.flow);
   if (flow === undefined)
-    return panel(route, 'Connection', 'No longer seen', [
+    return panel(screen, 'Connection', 'No longer seen', [
       h('p', {}, quiet('There was no recent attempt.')),
       whyResult(screen),
     ]);
   return panel(
-    route,
+    screen,
     'Connection',
     `${flow.client.name} → ${targetText(flow.server.name, [flow])}`,
     flowDetails(screen, flow),
   );
 }
 
-function panel(route: Route, kind: string, title: string, content: Content | undefined): Content {
+function panel(
+  { route, outdated }: Screen,
+  kind: string,
+  title: string,
+  content: Content | undefined,
+): Content {
   const href = viewUrl(route);
   return h(
     'aside',
@@ -84,7 +87,12 @@ function panel(route: Route, kind: string, title: string, content: Content | und
       h('div', {}, quiet(kind), h('h2', {}, title)),
       h('a', { class: 'button', href }, 'Close'),
     ),
-    content ?? h('p', {}, quiet(`The cluster has no such ${kind.toLowerCase()} now.`)),
+    outdated !== null && h('div', { key: 'outdated', class: 'warning' }, outdatedNote(outdated)),
+    h(
+      'div',
+      { class: outdated === null ? 'content' : 'content outdated' },
+      content ?? h('p', {}, quiet(`The cluster has no such ${kind.toLowerCase()} now.`)),
+    ),
   );
 }
 
@@ -96,9 +104,6 @@ function containerDetails(screen: Screen, container: Container): Content {
   const isOwn = ({ client, server }: Connection): boolean => endKey(client) === key || endKey(server) === key;
   const connections = cluster.flows.flatMap((flow) => flow.connections.filter(isOwn));
   const peers = new Set(connections.flatMap(({ client, server }) => [client.node?.id, server.node?.id]));
-  const sources = networks
-    .filter(({ kind }) => kind !== 'local')
-    .flatMap(({ name, addresses }) => addresses.map((address) => ({ network: name, address })));
   const lines = (texts: readonly string[]): Content =>
     texts.length > 0 && texts.map((text) => h('div', {}, text));
   return [
@@ -120,16 +125,17 @@ function containerDetails(screen: Screen, container: Container): Content {
         facts({ Addresses: lines(addresses) || quiet('none'), 'DNS names': lines(names) }),
       ),
     ),
-    sources.length > 0 && whyForm(screen, 'it', node.id, sources),
+    whyForm(screen, 'it', sourcesOf([container])),
     connections.length > 0 && section('Connections', connectionTable(route, connections)),
     paths(screen, (peer) => peers.size === 0 || peers.has(peer.id)),
   ];
 }
 
 function serviceDetails(
-  { route, cluster }: Screen,
+  screen: Screen,
   { key, app, containers, addresses, condition: state }: Service,
 ): Content {
+  const { route, cluster } = screen;
   // A service's last replica counts as active even on a lost host, although nothing reaches it.
   const isOnLostHost = (replica: Pick<Container, 'node'>): boolean =>
     cluster.hosts.some(({ id, offline }) => offline && id === replica.node.id);
@@ -181,6 +187,7 @@ function serviceDetails(
           ]),
       ),
     ),
+    whyForm(screen, 'it', sourcesOf(containers)),
     flowTable('Talks to', 'client', 'server'),
     flowTable('Used by', 'server', 'client'),
   ];
@@ -196,13 +203,13 @@ function flowDetails(screen: Screen, flow: Flow): Content {
     service === null ? name : serviceLink(route, service);
   const total = connections.reduce((sum, each) => sum + each.count, 0);
   const ageSeconds = connections.reduce((least, each) => Math.min(least, each.ageSeconds ?? 0), Infinity);
-  const onclick = (): void => screen.diagnose('why', whyQuery(flow));
+  const onclick = (): void => diagnoseFlow(screen, flow);
   return [
     facts({
       State: condition(flowCondition(flow)),
       Cause: flow.cause?.text ?? null,
       Client: party(flow.client),
-      Server: some(servers, SERVERS_MAX, party),
+      Server: row(servers.map(party)),
       'Looked up': distinct(connections.flatMap(({ lookup }) => lookup ?? [])).join(', '),
       'Through service': distinct(connections.flatMap(({ service }) => service ?? [])).join(', '),
       'Published as': distinct(connections.flatMap(({ publishedPort }) => publishedPort ?? [])).join(', '),

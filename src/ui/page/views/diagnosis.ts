@@ -1,45 +1,99 @@
 /** `why` and `doctor` in the details: how they are started, and their results. */
 
+import type { Container } from '../../../api/applications.ts';
 import type { ReportedCheck } from '../../../api/checks.ts';
+import type { NodeRef } from '../../../api/status.ts';
 import type { Conclusion } from '../../../api/why.ts';
 import { type Content, h } from '../element.ts';
-import { count } from '../model/words.ts';
-import { note, quiet, section } from './parts.ts';
+import { type Flow, whyQuery } from '../model/flows.ts';
+import { stateDigest } from '../model/impact.ts';
+import { count, timeText } from '../model/words.ts';
+import { note, section } from './parts.ts';
 import type { Diagnosis, Screen } from './screen.ts';
 
 const CONCLUSION_TONES = { works: 'good', cause: 'bad', unknown: 'warn' } as const;
+const SOURCES_MAX = 100;
 
-function result<T>({ results }: Screen, kind: Diagnosis, show: (value: T) => Content): Content {
-  const found = results[kind];
+/** Where `why` can start: on the host with the id `host`, `from` a container's address or name, or from any for ''. */
+export interface Source {
+  readonly host: string;
+  readonly from: string;
+  readonly label: string;
+}
+
+/** The latest run with its subject and time. A result turns grey when the cluster changes, because it may no longer hold. */
+function result<T>(
+  { runs, network, cluster }: Screen,
+  kind: Diagnosis,
+  show: (value: T) => Content,
+): Content {
+  const run = runs[kind];
   const content = (): Content => {
-    if (found === undefined) return null;
-    if (found === 'running') return h('p', {}, quiet('Checking…'));
-    return 'failure' in found ? note('warn', found.failure) : show(found.value as T);
+    if (run === undefined) return null;
+    if (run.end === null) return h('p', { class: 'quiet' }, `Checking ${run.subject}…`);
+    const { result: found, atMs, state } = run.end;
+    const isOld = state !== stateDigest(network, cluster);
+    return [
+      h(
+        'p',
+        { class: 'quiet' },
+        `Checked ${run.subject} at ${timeText(atMs)}.`,
+        isOld && ' The cluster has changed since.',
+      ),
+      h(
+        'div',
+        { class: isOld && 'outdated' },
+        'failure' in found ? note('warn', found.failure) : show(found.value as T),
+      ),
+    ];
   };
-  return h('div', { role: 'status', class: kind }, content());
+  return h('div', { role: 'status', class: `result ${kind}` }, content());
 }
 
 export function whyResult(screen: Screen): Content {
   return result<Conclusion>(screen, 'why', (found) => note(CONCLUSION_TONES[found.kind], found));
 }
 
-/**
- * The form that runs `why` on the host with the id `host`. The user picks the source address from `sources`;
- * without any, `why` runs for any container there.
- */
-export function whyForm(
-  screen: Screen,
-  subject: string,
-  host: string,
-  sources: readonly { readonly network: string; readonly address: string }[] = [],
-): Content {
+/** Runs `why` for the latest connection of a flow. */
+export function diagnoseFlow(screen: Screen, flow: Flow): void {
+  const query = whyQuery(flow);
+  screen.diagnose('why', `${query.q} from ${flow.client.name}`, query);
+}
+
+/** The addresses of these containers on the cluster's networks. A container without one is given by its name. */
+export function sourcesOf(containers: readonly Container[]): readonly Source[] {
+  const isUp = ({ state, stale }: Container): number => Number(state === 'running' && !stale);
+  const sources = containers
+    .toSorted((a, b) => isUp(b) - isUp(a))
+    .flatMap(({ name, node, networks }): readonly Source[] => {
+      const label = `${name}@${node.name}`;
+      const own = networks
+        .filter(({ kind }) => kind !== 'local')
+        .flatMap((network) =>
+          network.addresses.map((from) => ({
+            host: node.id,
+            from,
+            label: `${label} (${from} on ${network.name})`,
+          })),
+        );
+      return own.length > 0 ? own : [{ host: node.id, from: `${name}.${node.name}`, label }];
+    });
+  return sources.slice(0, SOURCES_MAX);
+}
+
+/** The form that runs `why` from one of `sources`. */
+export function whyForm(screen: Screen, subject: string, sources: readonly Source[]): Content {
+  const keyOf = ({ host, from }: Source): string => `${host} ${from}`;
   const onsubmit = (event: Event): void => {
     event.preventDefault();
     const form = new FormData(event.target as HTMLFormElement);
-    screen.diagnose('why', { q: `${form.get('target')}`, host, from: `${form.get('from') ?? ''}` });
+    const source = sources.find((each) => keyOf(each) === form.get('from'));
+    if (source === undefined) return;
+    const q = `${form.get('target')}`.trim();
+    screen.diagnose('why', `${q} from ${source.label}`, { q, host: source.host, from: source.from });
   };
-  const options = sources.map(({ network, address }) =>
-    h('option', { key: address, value: address }, `from ${address} on ${network}`),
+  const options = sources.map((source) =>
+    h('option', { key: keyOf(source), value: keyOf(source) }, `from ${source.label}`),
   );
   const input = {
     name: 'target',
@@ -53,7 +107,7 @@ export function whyForm(
     h(
       'form',
       { onsubmit },
-      h('select', { name: 'from', 'aria-label': 'Source address', hidden: sources.length < 2 }, options),
+      h('select', { name: 'from', 'aria-label': 'Source', hidden: sources.length < 2 }, options),
       h('input', { ...input, placeholder: 'db:5432 or 10.5.42.7', 'aria-label': 'Name or address' }),
       h('button', { type: 'submit', class: 'button' }, 'Run why'),
     ),
@@ -61,8 +115,8 @@ export function whyForm(
   );
 }
 
-export function doctor(screen: Screen, host: string): Content {
-  const onclick = (): void => screen.diagnose('checks', { q: host });
+export function doctor(screen: Screen, { id, name }: NodeRef): Content {
+  const onclick = (): void => screen.diagnose('checks', name, { q: id });
   return section(
     'Docker, firewall and kernel settings',
     h('button', { type: 'button', class: 'button', onclick }, 'Run doctor'),
@@ -73,6 +127,8 @@ export function doctor(screen: Screen, host: string): Content {
       return [
         checks
           .flatMap(({ findings }) => findings.filter(({ explainedBy }) => explainedBy === undefined))
+          .sort((a, b) => Number(b.traits?.reachesNobody ?? false) - Number(a.traits?.reachesNobody ?? false))
+          .filter(({ text }, at, all) => all.findIndex((other) => other.text === text) === at)
           .map((finding) => note(finding.severity === 'error' ? 'bad' : 'warn', finding)),
         note('good', { text: `${count(inState('ok'), 'check')} passed${skipped}.`, fix: '' }),
       ];

@@ -46,8 +46,8 @@ export function hostDetails(
       {},
       problems.map((each) => note(each.severity === 'error' ? 'bad' : 'warn', each)),
     ),
-    whyForm(screen, `containers on ${name}`, id),
-    doctor(screen, id),
+    whyForm(screen, `containers on ${name}`, [{ host: id, from: '', label: name }]),
+    doctor(screen, { id, name }),
     containers.length > 0 &&
       section(
         'Containers',

@@ -12,7 +12,7 @@ import { HOST_CONDITIONS, rank } from '../model/health.ts';
 import { PATH_STYLES, pathCounts, relayedPaths, STYLES } from '../model/path-kinds.ts';
 import { formatRoute, NO_FILTER } from '../model/route.ts';
 import { count, timeText } from '../model/words.ts';
-import { card, condition, facts, hostLink, quiet, some, table, tag } from './parts.ts';
+import { card, condition, facts, hostLink, quiet, row, table, tag } from './parts.ts';
 import { pathMap } from './path-map.ts';
 import { pathMatrix } from './path-matrix.ts';
 import type { Screen } from './screen.ts';
@@ -45,8 +45,10 @@ function hostCard({ route, network: { hosts, leases, here }, cluster }: Screen):
     return [condition(HOST_CONDITIONS[health]), seen && h('div', {}, quiet(`last seen ${timeText(seen)}`))];
   };
   const paths = (host: HostView): Content =>
-    some(pathCounts(host), PATH_STYLES.length, ([style, n]) =>
-      h('span', { class: style === STYLES.down && 'bad' }, `${n} ${style.text}`),
+    row(
+      pathCounts(host).map(([style, n]) =>
+        h('span', { class: style === STYLES.down && 'bad' }, `${n} ${style.text}`),
+      ),
     );
   const name = (host: HostView): Content =>
     h(

@@ -2,9 +2,7 @@
 import type { NamedNetworkView } from '../../network-view.ts';
 import { type Content, h } from '../element.ts';
 import { type Application, containersOf } from '../model/services.ts';
-import { some } from './parts.ts';
-
-const TAGS_MAX = 3;
+import { row } from './parts.ts';
 
 export function networkTags(
   named: readonly NamedNetworkView[],
@@ -20,8 +18,10 @@ export function networkTags(
     return { name, restrictions: network === undefined || isAmbiguous ? '' : restrictionText(network) };
   });
   tags.sort((a, b) => Number(a.restrictions === '') - Number(b.restrictions === ''));
-  return some(tags, TAGS_MAX, ({ name, restrictions }) =>
-    h('span', { key: name, class: 'tag' }, name, restrictions && [': ', h('b', {}, restrictions)]),
+  return row(
+    tags.map(({ name, restrictions }) =>
+      h('span', { key: name, class: 'tag' }, name, restrictions && [': ', h('b', {}, restrictions)]),
+    ),
   );
 }
 

@@ -1,8 +1,10 @@
 /** Small parts that all views use. */
 import type { Container } from '../../../api/applications.ts';
+import { duration } from '../../../lib/text/duration.ts';
 import { type Content, h } from '../element.ts';
 import { type Cluster, lastSeen } from '../model/cluster.ts';
 import { fullName } from '../model/flows.ts';
+import type { Outdated } from '../model/freshness.ts';
 import { type Condition, containerCondition, type Tone } from '../model/health.ts';
 import { detailsUrl, type Route } from '../model/route.ts';
 import { containerKey, type Service } from '../model/services.ts';
@@ -48,10 +50,15 @@ export function lastSeenText(cluster: Cluster, containers: readonly Container[])
   return time === null ? null : `last seen ${timeText(time)}`;
 }
 
-/** The first `max` items in a row that wraps, and the number of the others. */
-export function some<T>(items: readonly T[], max: number, show: (item: T) => Content): Content {
+/** The first `max` items in a row that wraps, and the number of the others as a link to `href`, which shows all. */
+export function some<T>(items: readonly T[], max: number, href: string, show: (item: T) => Content): Content {
   const more = items.length - max;
-  return h('span', { class: 'row' }, items.slice(0, max).map(show), more > 0 && quiet(`+${more} more`));
+  return row(items.slice(0, max).map(show), more > 0 && h('a', { href }, `+${more} more`));
+}
+
+/** A row that wraps. */
+export function row(...content: readonly Content[]): Content {
+  return h('span', { class: 'row' }, content);
 }
 
 /** Shows the first `max` items, and the others on request. */
@@ -122,6 +129,21 @@ export function note(tone: Tone, { text, fix }: Failure): Content {
     { class: `note ${tone}` },
     h('p', {}, mark(tone), text),
     fix !== '' && h('p', { class: 'quiet' }, fix),
+  );
+}
+
+/** The warning that the data is not current, with its age. */
+export function outdatedNote({ reason, sinceMs }: Outdated): Content {
+  const age =
+    sinceMs !== null &&
+    `The data shown is from ${timeText(sinceMs)}, ${duration(Math.max(1_000, Date.now() - sinceMs))} ago.`;
+  return h(
+    'div',
+    { class: 'note bad' },
+    h('p', {}, mark('bad'), h('b', {}, 'Not updating. '), reason.text),
+    // A screen reader would otherwise read the age out every second.
+    age && h('p', { 'aria-live': 'off' }, age),
+    reason.fix !== '' && h('p', { class: 'quiet' }, reason.fix),
   );
 }
 

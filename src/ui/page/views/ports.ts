@@ -1,7 +1,7 @@
 /** The card that lists the forwarded ports, with their state on each entry host. */
 import type { PortView } from '../../port-view.ts';
 import { type Content, h } from '../element.ts';
-import { condition, some, table, tag } from './parts.ts';
+import { condition, row, table, tag } from './parts.ts';
 
 export function portsCard(ports: readonly PortView[]): Content {
   if (ports.length === 0) return null;
@@ -11,7 +11,7 @@ export function portsCard(ports: readonly PortView[]): Content {
     h('header', {}, h('h2', {}, 'Forwarded ports')),
     table(ports, ({ port, entries }) => `${port} ${entries[0]}`, [
       { title: 'Port', cell: ({ port }) => port },
-      { title: 'On', cell: ({ entries }) => some(entries, 4, (name) => tag(name)) },
+      { title: 'On', cell: ({ entries }) => row(entries.map(tag)) },
       { title: 'State', cell: ({ tone, text }) => condition({ tone, text }) },
       { title: 'Details', cell: ({ details }) => details },
     ]),

@@ -4,6 +4,7 @@ import type { Problem } from '../../../api/status.ts';
 import type { NetworkView } from '../../network-view.ts';
 import type { Cluster } from '../model/cluster.ts';
 import type { Folding, Row } from '../model/folding.ts';
+import type { Outdated } from '../model/freshness.ts';
 import type { Layout, Link } from '../model/layout.ts';
 import type { Route } from '../model/route.ts';
 import type { Query, Result } from '../server-client.ts';
@@ -18,17 +19,28 @@ export type HostDetails = HostAnswer & {
 /** The diagnoses that a user can start. */
 export type Diagnosis = 'why' | 'checks';
 
+/** One run of a diagnosis. */
+export interface Run {
+  /** What is examined, such as `db:5432 from 10.5.1.2`. */
+  readonly subject: string;
+  /** The result, when it arrived, and the `stateDigest` of that time; null while the diagnosis runs. */
+  readonly end: { readonly result: Result<unknown>; readonly atMs: number; readonly state: string } | null;
+}
+
 export interface Screen {
   readonly route: Route;
   readonly network: NetworkView;
   readonly cluster: Cluster;
   /** The status of the host whose details, or whose container's details, are open; null until it has arrived. */
   readonly host: Result<HostDetails> | null;
-  /** The result of the latest diagnosis of each kind since the details were opened. */
-  readonly results: Readonly<Partial<Record<Diagnosis, Result<unknown> | 'running'>>>;
+  /** The latest diagnosis of each kind since the details were opened. */
+  readonly runs: Readonly<Partial<Record<Diagnosis, Run>>>;
+  /** Set while the data is not current. */
+  readonly outdated: Outdated | null;
   /** The width of the view in pixels. */
   readonly width: number;
-  diagnose(kind: Diagnosis, query: Query): void;
+  /** Starts a diagnosis, in place of a running one of its kind. */
+  diagnose(kind: Diagnosis, subject: string, query: Query): void;
   /** Lays out the map of an application, as close as possible to how it was last drawn. */
   layOut(application: string, nodes: readonly string[], links: readonly Link[]): Layout;
   /** Which of these applications are unfolded, given how they were last drawn. */

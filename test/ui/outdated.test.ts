@@ -1,0 +1,179 @@
+/** The web UI in a real browser while its data grows old: behind a stalled tunnel, without an agent, and in results. */
+import { once } from 'node:events';
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
+import type { Browser, Page } from 'playwright-core';
+import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest';
+import { EXIT, TsflannelError } from '../../src/lib/errors.ts';
+import { startBrowser } from '../support/browser.ts';
+import { applicationsOf, connection, container } from './sample-applications.ts';
+import { sampleNetwork } from './sample-network.ts';
+import { serveSample } from './sample-server.ts';
+
+let browser: Browser;
+let page: Page;
+beforeAll(async () => {
+  browser = await startBrowser();
+});
+afterAll(() => browser.close());
+beforeEach(async () => {
+  page = await browser.newPage({ reducedMotion: 'reduce' });
+  await page.clock.install();
+});
+afterEach(() => page.close());
+
+const [web, db] = [container('blog', 'web', 1), container('blog', 'db', 2)];
+const running = applicationsOf([web, db], [connection(web, db, 5432)]);
+const summary = (text: string): Promise<void> => page.locator('#summary').getByText(text).waitFor();
+
+/** A TCP forwarder to `target`, like `ssh -L`. After `stall`, its connections stay open, but never pass data again. */
+async function forwarder(target: string) {
+  const url = new URL(target);
+  const port = Number(url.port);
+  const sockets = new Set<Socket>();
+  let isStalled = false;
+  const server = createServer((near) => {
+    sockets.add(near.on('error', () => near.destroy()));
+    if (isStalled) return;
+    const far = connect(port, url.hostname).on('error', () => near.destroy());
+    sockets.add(far);
+    near.pipe(far).pipe(near);
+  }).listen(0, url.hostname);
+  await once(server, 'listening');
+  url.port = `${(server.address() as AddressInfo).port}`;
+  const close = (): void => {
+    server.close();
+    for (const socket of sockets) socket.destroy();
+  };
+  return {
+    url: url.href,
+    stall(): void {
+      isStalled = true;
+      for (const socket of sockets) socket.unpipe();
+    },
+    /** Forwards new connections again. */
+    resume(): void {
+      isStalled = false;
+    },
+    close,
+    [Symbol.dispose]: close,
+  };
+}
+
+test('behind a stalled tunnel, the page says within 40 s how old its data is, and recovers without a reload', async () => {
+  let applications = running;
+  await using server = await serveSample({ applications: async () => applications });
+  using tunnel = await forwarder(server.url);
+  await page.goto(tunnel.url);
+  await summary('Healthy');
+  await page.getByTitle('blog-db-1').waitFor();
+
+  tunnel.stall();
+  applications = applicationsOf([web]);
+  await page.clock.runFor(40_000);
+  expect(await page.locator('#summary').textContent()).toBe('Not updating');
+  expect(await page.getByRole('alert').textContent()).toMatch(/The data shown is from [\d:]+, \d+ s ago\./);
+  expect(await page.locator('.view.outdated').count()).toBe(1);
+
+  tunnel.resume();
+  // Each request on one of the dead connections has to time out first.
+  const isRecovered = async (): Promise<boolean> => {
+    if (await page.getByRole('alert').isHidden()) return true;
+    await page.clock.runFor(5_000);
+    return false;
+  };
+  await expect.poll(isRecovered, { interval: 500, timeout: 60_000 }).toBe(true);
+  await page.getByTitle('blog-db-1').waitFor({ state: 'detached' });
+
+  tunnel.close();
+  await page.getByRole('alert').getByText('Check your SSH tunnel').waitFor();
+});
+
+test('a tab that was hidden shows its data as old until the server responds', async () => {
+  const setHidden = (value: boolean): Promise<string | null | undefined> =>
+    page.evaluate((value) => {
+      Object.defineProperty(document, 'hidden', { value, configurable: true });
+      document.dispatchEvent(new Event('visibilitychange'));
+      return document.querySelector('[role=alert]')?.textContent;
+    }, value);
+  await using server = await serveSample({ applications: async () => running });
+  await page.goto(server.url);
+  await summary('Healthy');
+  await setHidden(true);
+  await page.clock.fastForward('10:00');
+  expect(await setHidden(false)).toMatch(/Not updating.*10 min ago/);
+  await summary('Healthy');
+});
+
+test('data that does not change stays current', async () => {
+  await using server = await serveSample({ applications: async () => running });
+  await page.goto(server.url);
+  await summary('Healthy');
+  await page.clock.runFor(15_000);
+  const confirmations = ['view', 'applications'].map((name) =>
+    page.waitForResponse((response) => response.url().includes(`/${name}?`) && response.status() === 204),
+  );
+  await Promise.all(confirmations);
+  await page.clock.runFor(16_000);
+  expect(await page.locator('#summary').textContent()).toBe('Healthy');
+});
+
+test.each([1280, 360])(
+  'at a width of %i, the details are marked as old while the agent is stopped',
+  async (width) => {
+    let isStopped = false;
+    const view = async (): Promise<object> => {
+      if (isStopped)
+        throw TsflannelError.of('agent-not-running', EXIT.noAgent, 'No agent runs.', 'Start it.');
+      return sampleNetwork({ hosts: 3 });
+    };
+    await using server = await serveSample({ view });
+    await page.setViewportSize({ width, height: 800 });
+    await page.goto(`${server.url}#/hosts?host=host-a`);
+    const details = page.locator('aside');
+    await details.getByText('leader').waitFor();
+
+    isStopped = true;
+    await details.getByText('Not updating. No agent runs.').waitFor();
+    expect(await details.locator('.outdated dl').textContent()).toContain('healthy');
+    isStopped = false;
+    await details.locator('.outdated').waitFor({ state: 'detached' });
+  },
+);
+
+test('a result of why names its target and time, and turns grey when the cluster changes', async () => {
+  let applications = applicationsOf([web, { ...db, state: 'stopped', exitCode: 137 }]);
+  await using server = await serveSample({ applications: async () => applications });
+  await page.goto(`${server.url}#/applications?container=host-b/blog-web-1`);
+  await page.getByLabel('Name or address').fill('db:5432');
+  await page.keyboard.press('Enter');
+  await page
+    .locator('.why')
+    .getByText(/^Checked db:5432 from blog-web-1@host-b .* at [\d:]+\.$/)
+    .waitFor();
+  expect(await page.locator('.why .outdated').count()).toBe(0);
+
+  applications = running;
+  await page.locator('.why').getByText('The cluster has changed since.').waitFor();
+  expect(await page.locator('.why .outdated').textContent()).toContain('cannot reach db:5432');
+});
+
+test('a second target is answered while the first is still being checked', async () => {
+  const slow = new EventTarget();
+  const why = async (target: string): Promise<object> => {
+    if (target === 'slow') await once(slow, 'done');
+    return { kind: 'works', text: `${target} responds.`, fix: '' };
+  };
+  await using server = await serveSample({ why, applications: async () => running });
+  await page.goto(`${server.url}#/hosts?host=host-a`);
+  const submit = async (target: string): Promise<void> => {
+    await page.getByLabel('Name or address').fill(target);
+    await page.keyboard.press('Enter');
+  };
+  await submit('slow');
+  await page.getByText('Checking slow from host-a…').waitFor();
+  const isCancelled = page.waitForEvent('requestfailed', (request) => request.url().includes('q=slow'));
+  await submit('fast');
+  await page.getByText('fast responds.').waitFor();
+  await isCancelled;
+  slow.dispatchEvent(new Event('done'));
+});
