@@ -21,6 +21,7 @@ import { ownLease } from '../../src/cluster/state/state.ts';
 import { mapLimited } from '../../src/lib/async/map-limited.ts';
 import { ipAdd, toIp } from '../../src/lib/net/ip.ts';
 import { until } from '../support/eventually.ts';
+import { MemoryConfirmationStore } from '../support/fakes/confirmation-store.ts';
 import { loadSeed } from './seed.ts';
 import { shareState } from './shared-state.ts';
 import {
@@ -96,6 +97,7 @@ async function start(learner: Learner, stored: InitialState, all: number): Promi
   const { nodeId } = identity;
   const lists = new ListExchange({
     nodeId,
+    confirmationStore: new MemoryConfirmationStore(),
     onChange: () => undefined,
     onError: (error) => fail('lists', String(error)),
   });

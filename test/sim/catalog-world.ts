@@ -26,6 +26,7 @@ import { IDENTITY_ANNOUNCEMENT } from '../../src/services/announce/identity-anno
 import { LABEL_ANNOUNCEMENT } from '../../src/services/announce/label-announcement.ts';
 import { NAME_ANNOUNCEMENT } from '../../src/services/announce/name-announcement.ts';
 import { CatalogKeeper } from '../../src/services/catalog/catalog-keeper.ts';
+import { MemoryConfirmationStore } from '../support/fakes/confirmation-store.ts';
 import { node } from '../support/samples/cluster-state.ts';
 import { container, DOCKER_NETWORKS, ROUTED, SHOP, shopCluster } from '../support/samples/shop.ts';
 
@@ -106,6 +107,7 @@ export class SimulatedHost {
     isCurrent: true,
   };
   agent: SimulatedAgent | null = null;
+  confirmationStore = new MemoryConfirmationStore();
   isOn = true;
   canWrite = true;
   /** The place of its state in the world's. */
@@ -163,7 +165,12 @@ class SimulatedAgent {
     const nodeId = node(host.id);
     const replica = () => this as unknown as Replica;
     const onError = (error: unknown) => void (error instanceof TsflannelError || world.errors.push(error));
-    this.#lists = new ListExchange({ nodeId, onChange: () => this.keeper.refresh(), onError });
+    this.#lists = new ListExchange({
+      nodeId,
+      confirmationStore: host.confirmationStore,
+      onChange: () => this.keeper.refresh(),
+      onError,
+    });
     const exchangesLists = (other: typeof nodeId) => this.#lists.exchangesWith(other);
     this.#announcers = [NAME_ANNOUNCEMENT, LABEL_ANNOUNCEMENT, IDENTITY_ANNOUNCEMENT].map(
       (announcement) => new Announcer({ nodeId, replica, announcement, exchangesLists, onError }),

@@ -102,6 +102,7 @@ export class ClusterMember implements Querier {
     this.lists = this.#parts.add(
       new ListExchange({
         nodeId,
+        confirmationStore: resources.confirmationStore,
         onChange: options.onLists,
         onError: reportTo(log, 'names-not-shared', 'Cannot exchange lists of containers with other hosts.'),
       }),

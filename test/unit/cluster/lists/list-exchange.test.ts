@@ -1,6 +1,7 @@
 import { expect, it, vi } from 'vitest';
 import { ListExchange } from '../../../../src/cluster/lists/list-exchange.ts';
 import { untilAborted } from '../../../../src/lib/async/deadline.ts';
+import { MemoryConfirmationStore } from '../../../support/fakes/confirmation-store.ts';
 import { node } from '../../../support/samples/cluster-state.ts';
 import { shopCluster } from '../../../support/samples/shop.ts';
 
@@ -16,7 +17,12 @@ it('a waiting request for lists is repeated on the session that replaces its own
     reachesAgent: () => true,
     ask,
   };
-  const exchange = new ListExchange({ nodeId: node(1), onChange: vi.fn(), onError: vi.fn() });
+  const exchange = new ListExchange({
+    nodeId: node(1),
+    confirmationStore: new MemoryConfirmationStore(),
+    onChange: vi.fn(),
+    onError: vi.fn(),
+  });
   exchange.attach(Object(replica));
   await vi.waitFor(() => expect(ask).toHaveBeenCalledTimes(1));
   onSessionChange.mock.lastCall?.[0](2);

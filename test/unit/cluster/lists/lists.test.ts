@@ -9,6 +9,7 @@ import type { Offer, SentOffer } from '../../../../src/cluster/rpc/list-protocol
 import { EMPTY_LIST, type HostList } from '../../../../src/cluster/state/containers/host-list.ts';
 import { untilAborted } from '../../../../src/lib/async/deadline.ts';
 import { EXIT, TsflannelError } from '../../../../src/lib/errors.ts';
+import { MemoryConfirmationStore } from '../../../support/fakes/confirmation-store.ts';
 import { node } from '../../../support/samples/cluster-state.ts';
 import { named } from '../../../support/samples/services.ts';
 import { group, SHOP, shopCluster } from '../../../support/samples/shop.ts';
@@ -197,7 +198,12 @@ test.each([
   const updates = [2, 3].map((host) => ({ nodeId: node(host), offer: sentWhole(listOf('db')) }));
   const pages = [{ kind: 'lists', run: 'feed', revision: 1, updates }];
   const onChange = vi.fn();
-  const exchange = new ListExchange({ nodeId: node(1), onChange, onError: onChange });
+  const exchange = new ListExchange({
+    nodeId: node(1),
+    confirmationStore: new MemoryConfirmationStore(),
+    onChange,
+    onError: onChange,
+  });
   onTestFinished(() => exchange.close());
   const replica = {
     id: 1,

@@ -1,0 +1,50 @@
+/**
+ * Keeps the confirmations of this host's addresses in `confirmations.json` for the next agent. The file is in the run
+ * directory, because it must be current even when the disk takes no writes.
+ */
+import { existsSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { MEMBERS_MAX } from '../../config/limits.ts';
+import { messageOf } from '../../lib/errors.ts';
+import { encodeFile, StateFile, type StateFormat } from '../../lib/files/state-file.ts';
+import type { Log } from '../../lib/logging/log.ts';
+import { array, integer, ip, list, openObject, string } from '../../lib/text/strict-json.ts';
+import { nodeId } from '../state/members/node-id.ts';
+import { type ConfirmationStore, NOTHING_CONFIRMED, type SavedConfirmations } from './confirmations.ts';
+
+const FORMAT: StateFormat<SavedConfirmations & { readonly bootId: string }> = {
+  schema: openObject({
+    bootId: string,
+    holders: array(openObject({ address: ip, digest: string, since: integer(0) })),
+    confirmed: list(openObject({ host: nodeId, version: integer(0) }), MEMBERS_MAX),
+  }),
+  bytesMax: 16 << 20,
+};
+
+export interface ConfirmationsFileOptions {
+  readonly runDir: string;
+  readonly bootId: string;
+  /** Whether the kernel has the policy rules of an earlier agent. */
+  readonly hasPolicyRules: boolean;
+  readonly log: Pick<Log, 'warn'>;
+}
+
+/** Reads the last agent's file. One that is damaged, or from before the last boot, confirms nothing. */
+export async function openConfirmationsFile(options: ConfirmationsFileOptions): Promise<ConfirmationStore> {
+  const { runDir, bootId, hasPolicyRules, log } = options;
+  const file = new StateFile(join(runDir, 'confirmations.json'), FORMAT);
+  const saved = await file.readOfBoot(bootId).catch(() => null);
+  // 1.3.0 writes no such file. The addresses that it has opened stay open, so that the upgrade cuts no traffic.
+  const isUpgrade = hasPolicyRules && !existsSync(file.path);
+  return {
+    earlier: isUpgrade ? 'logged' : (saved ?? NOTHING_CONFIRMED),
+    save(confirmations: SavedConfirmations): void {
+      try {
+        // The file is overwritten in place, so that a failed write leaves it damaged instead of outdated.
+        writeFileSync(file.path, encodeFile(FORMAT, { bootId, ...confirmations }), { mode: 0o600 });
+      } catch (error) {
+        log.warn('confirmations-not-saved', `Cannot write ${file.path}: ${messageOf(error)}`);
+      }
+    },
+  };
+}
