@@ -29,7 +29,7 @@ export interface UserError {
   /** One sentence that tells the user what to do. */
   readonly fix: string;
   /** Tells errors with one code apart, for code that adds advice to them. It is never printed. */
-  readonly variant?: 'outdated-token' | 'already-running' | 'nft-crashed';
+  readonly variant?: 'outdated-token' | 'already-running' | 'nft-crashed' | 'iptables-crashed';
 }
 
 export class TsflannelError extends Error {

@@ -109,6 +109,10 @@ export function isCrash(error: unknown): boolean {
   return error instanceof TsflannelError && error.refusal.variant === 'nft-crashed';
 }
 
+export function isIptablesCrash(error: unknown): boolean {
+  return error instanceof TsflannelError && error.refusal.variant === 'iptables-crashed';
+}
+
 /**
  * The command that lists the tables. `list flowtables` prints the first line of every table, and is used because
  * for `list tables` nft 1.0 fetches all rules and set elements of the host.
@@ -142,17 +146,10 @@ function notRun(tool: string, cause: unknown): TsflannelError {
   return new TsflannelError(userError('firewall-tool-missing', EXIT.failed, text, fix), { cause });
 }
 
-/**
- * The error for a tool that a signal has killed. It names the known causes: a rule that iptables-nft cannot print,
- * and a set that nft 1.1.2 or later has created.
- */
+/** The error for a tool that a signal has killed. For nft it names the known cause: a set from nft 1.1.2 or later. */
 function crashed(tool: string, signal: string): TsflannelError {
-  if (signal === 'SIGSEGV' && /^ip6?tables(-nft)?(-save)?$/.test(basename(tool)))
-    return failed(
-      tool,
-      "crashed (SIGSEGV), probably on a native nftables rule that tests TCP flags in one of iptables' tables",
-      `Find it with "nft list ruleset | grep 'tcp flags'", and move it to a table of your own.`,
-    );
+  if (signal === 'SIGSEGV' && /^ip6?tables/.test(basename(tool)))
+    return new TsflannelError({ ...failed(tool, 'crashed (SIGSEGV)').refusal, variant: 'iptables-crashed' });
   if (basename(tool) !== 'nft' || signal !== 'SIGSEGV') return failed(tool, `was killed by ${signal}`);
   const { refusal } = failed(
     'nft',

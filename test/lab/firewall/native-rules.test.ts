@@ -41,6 +41,9 @@ const VERDICTS = {
   'tcp window 1 drop': 'unsure',
   'meta mark set mark and 0xff00ffff xor 0x40000; tcp dport { 22, 23 } drop': 'pass',
   'ether saddr 02:00:00:00:00:01 drop': 'unsure',
+  // iptables crashes on the first of these, and prints the second.
+  'tcp dport 22 tcp flags != syn drop; iifname wg0 drop': 'drop',
+  'tcp dport 22 tcp flags & (syn | ack) != syn drop; iifname wg0 drop': 'drop',
 };
 
 let lab: Lab;
@@ -140,33 +143,24 @@ describe.each(DEBIAN_RELEASES)('with the tools of %s', (release) => {
     expect(await output(run, ['iptables-save'])).toContain('-A FORWARD -j DROP');
   });
 
-  test('jumps behind a rule that iptables cannot parse are moved', async () => {
-    const { load, run } = await createHost();
-    await load('ether saddr 02:00:00:00:00:01 jump DOCKER; jump DOCKER; jump DOCKER; iifname a drop');
-    await runRestore(
-      run,
-      'iptables',
-      transaction(
-        'filter',
-        ['-D', '-D', '-A'].map((verb) => `${verb} FORWARD -j DOCKER`),
-      ),
-    );
-    expect((await output(run, ['iptables-save'])).match(/(?<=^-A FORWARD ).*/gm)).toEqual([
-      '-m nft --nft "ether saddr 02:00:00:00:00:01" -j DOCKER',
-      '-i a -j DROP',
-      '-j DOCKER',
-    ]);
-  });
-});
-
-test('a crash of iptables-save names the native rule on TCP flags that causes it', async () => {
-  const host = await lab.namespace('crash');
-  host.useTools(`${lab.directory}/tools-crash`);
-  writeTools(host.tools, { release: 'bookworm' });
-  const chain = 'chain FORWARD { type filter hook forward priority 0; tcp flags != syn drop; }';
-  await runTool(host, `nft table ip filter { ${chain}; }`);
-
-  await expect(toolsOf(host, 'nft')(['iptables-save'])).rejects.toMatchObject({
-    refusal: { text: expect.stringContaining('TCP flags'), fix: expect.stringContaining("grep 'tcp flags'") },
-  });
+  test.each(['ether saddr 02:00:00:00:00:01', 'tcp flags != syn'])(
+    'jumps behind the native test "%s" are moved',
+    async (native) => {
+      const { load, run } = await createHost();
+      await load(`${native} jump DOCKER; jump DOCKER; jump DOCKER; iifname a drop`);
+      await runRestore(
+        run,
+        'iptables',
+        transaction(
+          'filter',
+          ['-D', '-D', '-A'].map((verb) => `${verb} FORWARD -j DOCKER`),
+        ),
+      );
+      expect((await output(run, ['iptables-save'])).match(/(?<=^-A FORWARD ).*/gm)).toEqual([
+        `-m nft --nft "${native}" -j DOCKER`,
+        '-i a -j DROP',
+        '-j DOCKER',
+      ]);
+    },
+  );
 });

@@ -5,12 +5,30 @@
  * later.
  */
 import type { Family } from '../../../lib/net/ip.ts';
-import { type Exec, output, runNft } from '../exec.ts';
+import { type Exec, isIptablesCrash, output, runNft } from '../exec.ts';
 import { FAMILY_WORDS, terseListing } from '../nft/nft-text.ts';
+import { UNPARSED_RULE } from './iptables-text.ts';
 import { asIptablesRule } from './native-rule.ts';
+import { variantOf } from './selective-iptables.ts';
 
 /** Matches an iptables rule's comment, which is missing from a rule that is translated from nft's listing. */
 const COMMENT = / -m comment --comment ("[^"]*"|\S+)/;
+
+/**
+ * Wraps `run` so that a crash of iptables-nft counts as a rule that it cannot parse. It crashes while it reads some
+ * native rules, such as `tcp flags != syn`, and so before it changes their table.
+ */
+export function crashesAsUnparsed(run: Exec): Exec {
+  return async (argv, input) => {
+    try {
+      return await run(argv, input);
+    } catch (error) {
+      const tool = (argv[0] ?? '').replace(/-(save|restore)$/, '');
+      if (!isIptablesCrash(error) || (await variantOf(run, tool)) !== '-nft') throw error;
+      return { code: 1, stdout: '', stderr: `${UNPARSED_RULE.source} (SIGSEGV)` };
+    }
+  };
+}
 
 /**
  * Uses nft to run the `-D` lines of `input` that concern unparsable chains, and returns the remaining lines. `input`
