@@ -1,7 +1,7 @@
 /**
  * Keeps the kernel's side of service addresses up to date: the table of balancing-table.ts, the bridge ports
- * of local replicas, and the conntrack entries that lead to a withdrawn replica. All of it stays in the
- * kernel when the agent stops.
+ * of local replicas, conntrack's timeout for half-closed connections, and the conntrack entries that lead to a
+ * withdrawn replica. All of it stays in the kernel when the agent stops.
  */
 
 import { isDeepStrictEqual } from 'node:util';
@@ -21,10 +21,12 @@ import type { Catalog, Feature } from '../catalog/catalog.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
 import { balancingTables, SERVICES_TABLE } from './balancing-table.ts';
 import { type Destinations, destinationsOf, isStranded, mayStrand } from './destinations.ts';
+import type { HalfCloseTimeout } from './half-close.ts';
 
 export interface BalancerOptions {
   readonly tables: Pick<NftTables, 'claim'>;
   readonly system: Pick<System, 'enableHairpin' | 'deleteConntrackEntries'>;
+  readonly halfClose: Pick<HalfCloseTimeout, 'raise' | 'restore'>;
   readonly log: Log;
 }
 
@@ -33,11 +35,15 @@ export class Balancer implements Feature {
   readonly #claim: TableClaim;
   readonly #writer: Worker;
   readonly #cleaner: Worker;
+  /** Keeps the timeout in a worker of its own, because service addresses also work where sysctls are read-only. */
+  readonly #timeoutKeeper: Worker;
   /**
    * The CPU budget for deleting conntrack entries. A read of the conntrack table takes long on a busy host.
    */
   readonly #cleaning = new CpuBudget({ share: 0.1, burstMs: 200 });
   #isWriting = false;
+  /** Whether the kernel's table has any service address; null before the first write. */
+  #hasServices: boolean | null = null;
   #catalog: Catalog | null = null;
   /** The destinations that the kernel's table has, by service address. */
   #destinations: ReadonlyMap<Ip, Destinations> = new Map();
@@ -56,6 +62,11 @@ export class Balancer implements Feature {
     this.#cleaner = new Worker({
       run: (signal) => this.#cleaning.charge(() => this.#releaseFlows(signal)),
       onError,
+    });
+    this.#timeoutKeeper = new Worker({
+      run: () => (this.#hasServices ? options.halfClose.raise() : options.halfClose.restore()),
+      retryMs: 60_000,
+      onError: (error) => options.log.warn('half-close-not-set', messageOf(error)),
     });
   }
 
@@ -85,7 +96,7 @@ export class Balancer implements Feature {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await Promise.all([this.#writer.close(), this.#cleaner.close()]);
+    await Promise.all([this.#writer.close(), this.#cleaner.close(), this.#timeoutKeeper.close()]);
   }
 
   async #write(): Promise<void> {
@@ -107,6 +118,9 @@ export class Balancer implements Feature {
     const destinations = concat(balanced.map((network) => network.services));
     this.#destinations = new Map(destinations.map((each) => [each.address, each]));
     if (destinations.some((each) => mayStrand(before.get(each.address), each))) this.#clean();
+    const hadServices = this.#hasServices;
+    this.#hasServices = destinations.length > 0;
+    if (this.#hasServices !== hadServices) await this.#timeoutKeeper.finish();
     await this.#enableHairpin(local ?? []);
   }
 

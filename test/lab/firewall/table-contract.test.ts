@@ -129,7 +129,8 @@ function createEgressWriter(tables: NftTables): Writer {
 
 function createWriter(name: TableName, tables: NftTables): Writer {
   const log = Object({ warn: vi.fn() });
-  if (name === 'tsflannel-services') return new Balancer({ tables, system: LINUX, log });
+  const halfClose = { raise: async () => undefined, restore: async () => undefined };
+  if (name === 'tsflannel-services') return new Balancer({ tables, system: LINUX, halfClose, log });
   if (name === 'tsflannel-egress') return createEgressWriter(tables);
   if (name === 'tsflannel-ports') {
     const dataPlane = { snapshot: shop.snapshot, hasTransit: true };

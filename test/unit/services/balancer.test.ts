@@ -20,6 +20,7 @@ test.each([
     await using feature = new Feature({
       tables,
       system: Object(),
+      halfClose: { raise: async () => undefined, restore: async () => undefined },
       denialFile: '/nonexistent/denials.json',
       log: Object(),
     });

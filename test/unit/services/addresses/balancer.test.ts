@@ -28,6 +28,7 @@ let balancer: Balancer;
 let conntrack: readonly ConntrackEntry[];
 const enableHairpin = vi.fn<System['enableHairpin']>();
 const deleteConntrackEntries = vi.fn<System['deleteConntrackEntries']>();
+const halfClose = { raise: async () => undefined, restore: async () => undefined };
 
 beforeEach(() => {
   bench = tableBench();
@@ -37,7 +38,7 @@ beforeEach(() => {
     conntrack = conntrack.filter((entry) => !isUnwanted(entry));
   });
   const { tables, log } = bench;
-  balancer = new Balancer({ tables, log, system: { enableHairpin, deleteConntrackEntries } });
+  balancer = new Balancer({ tables, log, halfClose, system: { enableHairpin, deleteConntrackEntries } });
   onTestFinished(() => balancer[Symbol.asyncDispose]());
 });
 
