@@ -12,6 +12,8 @@ import type { ShortNameResponse } from './resolve/outcome.ts';
 import { networkIdOf } from './resolve/target.ts';
 
 const MINUTE_MS = 60_000;
+/** Long enough for weekly jobs, and for most clients that look a name up only when they reconnect. */
+const HABIT_MS: number = 8 * 24 * 60 * MINUTE_MS;
 const NAMES_MAX = 4_096;
 
 /** A container that asked for a short name which containers of another project hold. */
@@ -33,9 +35,11 @@ export interface FailedLookup {
 
 export class Usage {
   /** The names that the agent has answered. */
-  readonly answered: ExpiringMap<string, true> = new ExpiringMap(60 * MINUTE_MS, NAMES_MAX);
+  readonly answered: ExpiringMap<string, true> = new ExpiringMap(HABIT_MS, NAMES_MAX);
   /** The names whose queries came from the host's network namespace and were answered by the upstream resolver. */
   readonly passedOn: ExpiringMap<string, true> = new ExpiringMap(60 * MINUTE_MS, NAMES_MAX);
+  /** The names without a dot that the upstream resolver has answered for any client of this host. */
+  readonly askedUpstream: ExpiringMap<string, true> = new ExpiringMap(HABIT_MS, NAMES_MAX);
   /** The names with a dot that a resolver has other addresses for, such as `web.app`. */
   readonly external: ExpiringMap<string, true> = new ExpiringMap(5 * MINUTE_MS, NAMES_MAX);
   /** The recent uses of another project's names, by container and name. */

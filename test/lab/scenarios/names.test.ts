@@ -37,6 +37,12 @@ const QUERY = `const [server, name, type, size] = process.argv.slice(1);
   const socket = require('dgram').createSocket(server.includes(':') ? 'udp6' : 'udp4');
   socket.on('message', (m) => { console.log((m[3] & 15) + ' ' + m.readUInt16BE(6)); process.exit(); });
   socket.connect(53, server, () => socket.send(Buffer.from(query)));`;
+/** A script that queries single labels in order from one socket, and prints the first that gets a response. */
+const FIRST_RESPONSE = `const names = process.argv.slice(1);
+  const socket = require('dgram').createSocket('udp4');
+  socket.on('message', (m) => { console.log(names[m[1]]); process.exit(); });
+  socket.connect(53, '${RESOLVER}', () => names.forEach((name, id) =>
+    socket.send(Buffer.from([0, id, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, name.length, ...Buffer.from(name), 0, 0, 1, 0, 1]))));`;
 /** A script that sends queries for `box2` as fast as it can. */
 const FLOOD = `const socket = require('dgram').createSocket('udp4').on('error', () => {});
   const query = Buffer.from('\\0\\x01\\x01\\0\\0\\x01\\0\\0\\0\\0\\0\\0\\x04box2\\0\\0\\x01\\0\\x01', 'latin1');
@@ -402,11 +408,12 @@ describe('container DNS', () => {
     }
   });
 
-  test('leaves names outside the cluster domain to the resolver after a long agent outage', async () => {
+  test("after a long agent outage, holds a container's name and leaves a host's name to the resolver", async () => {
     const [agent] = agents;
     await agent.stop();
     await agent.host.run(['nft', 'flush set ip tsflannel-names tsf-recent']);
-    expect(await query(boxes[0], RESOLVER, 'box2')).toBe('3 0');
+    for (const sender of [boxes[0], agent.host])
+      expect(await sender.run([process.execPath, '-e', FIRST_RESPONSE, 'box2', 'b'])).toBe('b\n');
   });
 
   /** Waits for the end of a DNS client, and resolves with its answers. */

@@ -194,6 +194,8 @@ const INTERCEPTION: Interception = {
       ['db', 'held'],
       ['a-name-of-several-pieces', 'held'],
       ['web', 'held-for-containers'],
+      ['nas', 'delayed'],
+      ['host-b', 'delayed-for-containers'],
       ['db.example', 'released'],
     ]),
   ],

@@ -24,7 +24,7 @@ function namesOf({ hosts, settings, services, local }: Catalog, usage: Usage, pr
 test('after any changes and lookups, services and names equal those of a fresh start', () => {
   const step = fc.record({
     change: anyChange,
-    outcome: fc.constantFrom('answered', 'passedOn', 'external'),
+    outcome: fc.constantFrom('answered', 'passedOn', 'askedUpstream', 'external'),
     name: fc.constantFrom('db', 'front', 'back'),
   });
   const property = fc.property(fc.array(step, { minLength: 15 }), (steps) => {
@@ -94,7 +94,7 @@ test('a name is held if every local network has it, even on different hosts', ()
   );
   const graceWith = (count: number) =>
     interceptedNames(new Directory(hosts.slice(0, count), networks), clients, new Usage()).get('db');
-  expect([graceWith(1), graceWith(2)]).toEqual(['held-for-containers', 'held']);
+  expect([graceWith(1), graceWith(2)]).toEqual(['delayed-for-containers', 'held']);
 });
 
 test('an item is missing from a union only if none of its parts has it', () => {

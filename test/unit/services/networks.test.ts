@@ -543,7 +543,25 @@ test('without an agent, the kernel holds only the names of networks that contain
   );
   const names = interceptedNames(scope.directory, containers, usage);
   const outageActions = ['db', 'sdb', 'old', 'tdb', 'pdb'].map((name) => names.get(name));
-  expect(outageActions).toEqual(['held', 'held', 'held-for-containers', 'held-for-containers', 'released']);
+  expect(outageActions).toEqual([
+    'held',
+    'held',
+    'held-for-containers',
+    'delayed-for-containers',
+    'released',
+  ]);
+});
+
+test.each([
+  ['an unrelated container', 'o private'],
+  ['a container on another network of the cluster', 'o tsflannel'],
+])('without an agent, a name in use stays held, unless %s gets it from upstream', async (_, other) => {
+  const { ask, scope, containers, usage } = cluster(['s staging', other], THERE);
+  const action = () => interceptedNames(scope.directory, containers, usage).get('sdb');
+  await ask('s', 'sdb');
+  expect(action()).toBe('held');
+  await ask('o', 'sdb');
+  expect(action()).toMatch(/^delayed/);
 });
 
 test('a lookup of a service waits for its address, and is not denied', async () => {

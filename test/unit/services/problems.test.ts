@@ -102,10 +102,18 @@ describe("while no agent runs, the kernel's DNS filter", () => {
     expect(outageActions(new Usage(), inside)).toMatchObject({
       db: 'held',
       'db.node-1': 'held',
-      'node-1': 'held-for-containers',
+      'node-1': 'delayed-for-containers',
       'web.app': 'released',
       '2.2.5.10.in-addr.arpa': 'released',
     });
+  });
+
+  test("holds a host's name only briefly, also if it is in use and a container has it too", () => {
+    const namesakes = new Directory([host('node-1', [named('node-1', '10.5.2.2')]), host('node-2', [])]);
+    const usage = new Usage();
+    for (const name of ['node-1', 'node-2']) usage.answered.set(name, true);
+    const actions = interceptedNames(namesakes, locals(inside), usage);
+    expect([actions.get('node-1'), actions.get('node-2')]).toEqual(['delayed', 'delayed']);
   });
 
   test('intercepts only the names in use if the cluster has too many to list', () => {

@@ -33,6 +33,7 @@ export type FactKind =
   /** How recent queries for the name were handled. See `Usage`. */
   | 'answered'
   | 'passed-on'
+  | 'asked-upstream'
   | 'external';
 
 export interface Fact {
@@ -50,7 +51,7 @@ export interface Coverage {
   readonly dockerNetworks: readonly Suffix[];
 }
 
-export type RecentUsage = Pick<Usage, 'answered' | 'passedOn' | 'external'>;
+export type RecentUsage = Pick<Usage, 'answered' | 'passedOn' | 'askedUpstream' | 'external'>;
 
 function fact(kind: FactKind, name: string, network?: string): Fact {
   return { kind, name, network };
@@ -130,6 +131,10 @@ export function usageFacts(
   return [
     ...answered.map((name) => fact('answered', name)),
     ...passedOn.map((name) => fact('passed-on', name)),
+    ...usage.askedUpstream
+      .keys()
+      .toSorted()
+      .map((name) => fact('asked-upstream', name)),
     ...usage.external.keys().map((name) => fact('external', name)),
     ...inUse.map((name) => fact('in-use', name)),
   ];

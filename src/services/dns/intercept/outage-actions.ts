@@ -1,6 +1,7 @@
 /**
  * Decides which DNS names the kernel intercepts, and each name's outage action: whether its queries are `held`
- * (discarded, so that clients retry) or `released` to the resolver while no agent runs. Pure.
+ * (discarded, so that clients retry), `delayed` (discarded at first) or `released` to the resolver while no agent
+ * runs. Pure.
  */
 import type { Client, LocalContainer } from '../../catalog/local/local-container.ts';
 import { splitName } from '../../catalog/name-grammar.ts';
@@ -47,13 +48,24 @@ export function outageActionsOf(
   const answered = namesWith(facts, 'answered');
   const passedOn = namesWith(facts, 'passed-on');
   const external = namesWith(facts, 'external');
-  const { isForeign, servesOthers } = visibility(facts, audience);
+  const askedUpstream = namesWith(facts, 'asked-upstream');
+  const hostNames = namesWith(facts, 'host');
+  const containerNames = namesWith(facts, 'running', 'owned', 'link', 'local-project');
+  const atHosts = namesWith(facts, 'at-host');
+  const { isForeign, servesOthers, isHiddenFromSome } = visibility(facts, audience);
   const servesNetwork = audience.forwarded.some(({ getsShortNames }) => getsShortNames);
   const actions = new Map<string, OutageAction>();
 
+  /** Whether the name is a container's, and nothing suggests that a client of this host needs it from the resolver. */
+  const staysHeld = (name: string): boolean =>
+    (name.includes('.') ? atHosts : containerNames).has(name) &&
+    !hostNames.has(name) &&
+    !askedUpstream.has(name) &&
+    (answered.has(name) || !isHiddenFromSome(name));
   const held = (name: string, mayBeWantedByOthers: boolean): OutageAction => {
+    const action = staysHeld(name) ? 'held' : 'delayed';
     const isOnlyOurs = !passedOn.has(name) && (answered.has(name) || !mayBeWantedByOthers);
-    return servesNetwork && isOnlyOurs ? 'held' : 'held-for-containers';
+    return servesNetwork && isOnlyOurs ? action : `${action}-for-containers`;
   };
   const released = (name: string): OutageAction | null => (external.has(name) ? null : 'released');
   const dotted = (name: string): OutageAction | null => {
@@ -98,6 +110,8 @@ interface Visibility {
   readonly isForeign: (name: string) => boolean;
   /** Whether Docker also forwards queries for containers that cannot resolve this name in the cluster. */
   readonly servesOthers: (name: string) => boolean;
+  /** Whether some container on the cluster's networks cannot resolve this name in the cluster. */
+  readonly isHiddenFromSome: (name: string) => boolean;
 }
 
 function visibility(facts: readonly Fact[], { all, forwarded }: Audience): Visibility {
@@ -115,11 +129,13 @@ function visibility(facts: readonly Fact[], { all, forwarded }: Audience): Visib
   return {
     isForeign: (name) => !mayBeOn(name, undefined) && !all.some((client) => sees(client, name)),
     servesOthers: (name) => forwarded.some((client) => !client.getsShortNames || !sees(client, name)),
+    isHiddenFromSome: (name) =>
+      all.some((client) => (client.isOnNetwork || client.networks.length > 0) && !sees(client, name)),
   };
 }
 
-function namesWith(facts: readonly Fact[], kind: FactKind): ReadonlySet<string> {
-  return new Set(facts.filter((fact) => fact.kind === kind).map(({ name }) => name));
+function namesWith(facts: readonly Fact[], ...kinds: readonly FactKind[]): ReadonlySet<string> {
+  return new Set(facts.filter(({ kind }) => kinds.includes(kind)).map(({ name }) => name));
 }
 
 /** Whether the last label could be a top-level domain. */

@@ -119,6 +119,7 @@ export class Responder {
         this.counters.passedOn += 1;
         this.#options.respond(query, outcome.response);
         if (question !== null && query.origin !== 'container') this.#note('passedOn', name);
+        if (question !== null && !name.includes('.')) this.#note('askedUpstream', name);
         if (outcome.isExternal) this.#note('external', name);
     }
   }
@@ -152,7 +153,7 @@ export class Responder {
     if (answer.kind === 'addresses' && !isInDomain(question.name)) this.#note('answered', question.name);
   }
 
-  #note(kind: 'answered' | 'passedOn' | 'external', name: string): void {
+  #note(kind: 'answered' | 'passedOn' | 'askedUpstream' | 'external', name: string): void {
     if (this.#options.usage[kind].set(name, true)) this.#options.onUsage();
   }
 }
