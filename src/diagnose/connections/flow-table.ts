@@ -42,8 +42,9 @@ export interface Replies {
   /** The client's ports in the open TCP connections, and in all others. They tell connections apart between reads. */
   readonly openPorts: number[];
   readonly otherPorts: number[];
-  /** The seconds since both ends last closed a TCP connection, and since the last packet; infinite if not known. */
-  closedSeconds: number;
+  /** The client's port in each TCP connection that both ends have closed, and the seconds since then. */
+  readonly closed: { readonly port: number; readonly seconds: number }[];
+  /** The seconds since the last packet; infinite if not known. */
   idleSeconds: number;
 }
 
@@ -173,7 +174,7 @@ export class FlowTable {
   #addReply(key: string, { original, tcpState, timeout }: ConntrackEntry): void {
     let replies = this.replies.get(key);
     if (replies === undefined) {
-      replies = { openPorts: [], otherPorts: [], closedSeconds: Infinity, idleSeconds: Infinity };
+      replies = { openPorts: [], otherPorts: [], closed: [], idleSeconds: Infinity };
       this.replies.set(key, replies);
     }
     const isOpen = tcpState === TCP_STATE.established;
@@ -182,7 +183,7 @@ export class FlowTable {
     const { established, timeWait } = this.#host.tcpTimeouts;
     const idleSeconds = Math.max(0, (isOpen ? established : timeWait) - 1 - timeout);
     replies.idleSeconds = Math.min(replies.idleSeconds, idleSeconds);
-    if (!isOpen) replies.closedSeconds = Math.min(replies.closedSeconds, idleSeconds);
+    if (!isOpen) replies.closed.push({ port: original.srcPort, seconds: idleSeconds });
   }
 
   /** Counts an attempt, and returns the key of its flow. */

@@ -3,7 +3,7 @@
  *
  * Conntrack does not record when a connection began, and traffic on an old connection proves nothing: a stateful
  * firewall, or a server that has closed its listening socket, rejects only new ones. So a success is a connection that
- * is new since the previous read, or that both ends have closed since the failure.
+ * the previous read did not have. Without such a read, it is one that both ends have closed since the failure.
  */
 import { type Container, FAILURE_SECONDS } from '../../api/applications.ts';
 import type { Flow } from '../../api/flow.ts';
@@ -51,12 +51,12 @@ export class Recoveries {
   }
 
   #compare(key: string, seen: Replies, ageSeconds: number, nowMs: number): Verdict | null {
-    if (seen.closedSeconds < ageSeconds) return 'ended';
-    if (this.#previous === null) return seen.idleSeconds <= ageSeconds ? 'unordered' : null;
-
-    const before = this.#previous.replies.get(key);
+    const before = this.#previous?.replies.get(key);
     const oldPorts = new Set([before?.openPorts ?? [], before?.otherPorts ?? []].flat());
     const isNew = (port: number): boolean => !oldPorts.has(port);
+    if (seen.closed.some(({ port, seconds }) => isNew(port) && seconds < ageSeconds)) return 'ended';
+    if (this.#previous === null) return seen.idleSeconds <= ageSeconds ? 'unordered' : null;
+
     const sinceRead = (nowMs - this.#previous.atMs) / 1_000;
     // A connection that is still open gets the benefit of the rounding, because a server that stops closes them all.
     if (seen.openPorts.some(isNew))

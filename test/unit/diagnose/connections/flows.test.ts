@@ -162,6 +162,11 @@ describe('a failure', () => {
     expect(states(...reads).slice(2)).toEqual(['failing', 'failing']);
   });
 
+  test('does not end when an older connection closes', () => {
+    const reads = [[open(9)], [open(9)], [open(9), unanswered(1)], [closed(0), unanswered(2)]];
+    expect(states(...reads).slice(2)).toEqual(['failing', 'failing']);
+  });
+
   test('is left to the state of the server if a connection of unknown age carries traffic', () => {
     expect(states([unanswered(5), open(2)], [unanswered(6), open(2)])).toEqual(['unordered', 'unordered']);
   });
