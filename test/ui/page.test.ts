@@ -436,7 +436,7 @@ describe('the web UI', () => {
     page.on('requestfailed', (request) => pending.delete(request));
     await using _server = await open({ view });
     await expect.poll(() => pending.size, { timeout: 30_000 }).toBe(2);
-    await setHidden(true);
+    await Promise.all([page.waitForEvent('requestfailed'), setHidden(true)]);
     await expect.poll(() => pending.size, { timeout: 20_000 }).toBe(0);
     isGone = true;
     await setHidden(false);

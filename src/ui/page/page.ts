@@ -176,9 +176,11 @@ function diagnose(kind: Diagnosis, subject: string, query: Query): void {
     draw();
   };
   report(null);
+  // The state is that of the start, because the diagnosis may miss a change while it runs.
+  const state = network && stateDigest(network, cluster ?? NO_APPLICATIONS);
   void ask(kind, query, request.signal, 'diagnosis').then((result) => {
-    if (request.signal.aborted || network === null) return;
-    report({ result, atMs: Date.now(), state: stateDigest(network, cluster ?? NO_APPLICATIONS) });
+    if (request.signal.aborted || state === null) return;
+    report({ result, atMs: Date.now(), state });
   });
 }
 

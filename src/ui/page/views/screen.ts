@@ -23,7 +23,7 @@ export type Diagnosis = 'why' | 'checks';
 export interface Run {
   /** What is examined, such as `db:5432 from 10.5.1.2`. */
   readonly subject: string;
-  /** The result, when it arrived, and the `stateDigest` of that time; null while the diagnosis runs. */
+  /** The result, when it arrived, and the `stateDigest` of its start; null while the diagnosis runs. */
   readonly end: { readonly result: Result<unknown>; readonly atMs: number; readonly state: string } | null;
 }
 
