@@ -13,7 +13,10 @@ import type { HostNetwork } from '../network/host-network.ts';
 import { type Querier, queryHost } from './queries/query-host.ts';
 
 const CHECK_MS = 5_000;
-/** How long a peer's response is used. Each query makes that host read its firewall rules. */
+/**
+ * How long a peer's response is used, times the number of suspects. A filter may stay for ever, and each query makes the
+ * peer read its firewall rules.
+ */
 const RESPONSE_MS = 30_000;
 const QUERIED_MAX = 4;
 
@@ -61,7 +64,7 @@ export class UdpSilenceCheck extends PeriodicCheck {
         );
 
     const due = [...this.#suspects]
-      .filter(([, { queriedMs }]) => performance.now() - queriedMs >= RESPONSE_MS)
+      .filter(([, { queriedMs }]) => performance.now() - queriedMs >= RESPONSE_MS * this.#suspects.size)
       .toSorted(([, a], [, b]) => a.queriedMs - b.queriedMs || 0);
     for (const [subnet, suspect] of due.slice(0, QUERIED_MAX)) {
       const kinds = paths.silentPaths(subnet)?.kinds ?? [];

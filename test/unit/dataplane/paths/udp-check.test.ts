@@ -22,6 +22,8 @@ class Host {
   readonly table: PathTable;
   /** The paths that traffic has taken during the last `run`. */
   readonly used = new Set<string | null>();
+  /** Whether a direct path has ever been ruled out. */
+  hasRuledOut = false;
   readonly #random = new Random(SEED);
   #nowMs = 0;
 
@@ -57,7 +59,10 @@ class Host {
         if (outcome === 'agent') this.table.answered(probe.id, this.#nowMs, 'agent');
         if (outcome === 'void') this.table.voided(probe.id, this.#nowMs);
       }
-      for (const { selection } of this.table.takeReviewed().values()) this.used.add(selection.kind);
+      for (const { selection, paths } of this.table.takeReviewed().values()) {
+        this.used.add(selection.kind);
+        this.hasRuledOut ||= paths.some(({ udp }) => udp.isRuledOut);
+      }
       sent += probes.length;
     }
     return sent / seconds;
@@ -103,7 +108,7 @@ test.each<[string, Network, number]>([
   const host = new Host(2);
   host.run(10, network);
   host.run(3_600, (probe) => (probe.role ? network(probe) : 'answered'), loss);
-  expect([...host.table.peers.values()].map(({ paths }) => paths[0]?.udp.isRuledOut)).toEqual([false, false]);
+  expect(host.hasRuledOut).toBe(false);
   expect([host.kinds, host.isSilent]).toEqual([['direct'], network === NO_AGENT]);
 });
 
@@ -157,4 +162,13 @@ test.each<[string, boolean, Network]>([
   host.run(5, network);
   // On top of the rate comes the budget's reserve.
   expect(30 * host.run(30, network)).toBeLessThanOrEqual(30 * 20 + 60);
+});
+
+test.each<[string, Network]>([
+  ['behind a filter', FILTERED],
+  ['without agents', NO_AGENT],
+])('300 busy peers %s are back at 20 probes a second once each has been checked', (_, network) => {
+  const host = new Host(300);
+  host.run(300, network);
+  expect(60 * host.run(60, network)).toBeLessThanOrEqual(60 * 20 + 60);
 });
