@@ -76,7 +76,7 @@ export interface NamedNetworkView {
   readonly name: string;
   readonly subnet: string;
   readonly internal: boolean;
-  /** The network's restrictions. Both are `unknown` if this host's agent is too old to report them. */
+  /** The network's restrictions. Both are `unknown` if only other hosts know the network. */
   readonly policy: NonNullable<Restrictions['policy']> | 'unknown';
   readonly egress: NonNullable<Restrictions['egress']> | 'unknown';
   /** The names of the responding hosts on which containers cannot use the network. */

@@ -71,7 +71,7 @@ export class FormerOwners {
 
 /** The earliest time at which a client can have resolved the address of an attempt. */
 function earliestLookup({ startedAt, endedAt }: Container, attemptMs: number): number {
-  // Older agents report no start time. Assume no stale lookup, or the warning would outlast the client's restart.
+  // A report may lack the start time. Then assume no stale lookup, or the warning would outlast the client's restart.
   if (startedAt === undefined) return Number.POSITIVE_INFINITY;
   const startedMs = Date.parse(startedAt);
   const endedMs = Date.parse(endedAt ?? '');

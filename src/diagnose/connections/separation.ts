@@ -89,7 +89,6 @@ function placeOf(container: Container): string {
  * the client would connect that copy too.
  */
 export function placementAdvice(ends: readonly Container[], all: readonly Container[]): string | null {
-  // Older agents report only `placedOn`.
   const unplaced = all.filter((one) => !one.removed && (one.missesPlacement || one.placedOn !== undefined));
   const affected = ends.find((end) => unplaced.some((one) => isOfSameStart(one, end)));
   if (affected === undefined) return null;
