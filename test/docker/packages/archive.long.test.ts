@@ -248,7 +248,10 @@ describe('install.sh', () => {
 
     await exchange(peer, tooOld.executable);
     await becomes('the status', () => root.shell('tsflannel status || true'), /older than\s1\.3\.0/);
-    expect(await install(next)).toMatchObject(failure('but b runs 1.2.0'));
+    expect(await install(next)).toMatchObject({
+      code: 6,
+      stderr: expect.stringContaining('but b runs 1.2.0'),
+    });
     expect(await state()).toBe(before);
 
     await exchange(peer, supported.executable);
