@@ -1,5 +1,6 @@
 /** Problems of a host's firewall that only pods have. */
 import { type Cidr, cidrFamily, toCidr } from '../../lib/net/cidr.ts';
+import { type Ip, toIp } from '../../lib/net/ip.ts';
 import { commandWord, define } from './definition.ts';
 import { type FirewalldSteps, forwardingAdvice, isFirewalldRule } from './firewalld.ts';
 import { BRIDGE_MODULE_SOURCE, INSTALL_MODULES } from './kernel-modules.ts';
@@ -26,6 +27,17 @@ export interface BlockedDetour {
   readonly drop: string;
   /** A later rule that matches an ipset, or is a native nftables rule. */
   readonly obstacle: string;
+}
+
+/** A member that the final drop of DOCKER-USER keeps from the pods. The rules are given as commands. */
+export interface BlockedMember {
+  readonly member: Ip;
+  readonly drop: string;
+  /** The rule of FORWARD that an accept before the drop would skip. */
+  readonly filter: string;
+  /** The start of a command that inserts a rule before the drop. */
+  readonly insertion: string;
+  readonly range: Cidr;
 }
 
 const MODULE_FILE = '/etc/modules-load.d/br_netfilter.conf';
@@ -65,6 +77,26 @@ export const POD_FIREWALL_PROBLEMS = {
     ],
     text: ({ drop }) => `A firewall rule (${drop}) names no pod, but may drop traffic between pods.`,
     fix: detourAdvice,
+  }),
+  'pod-members-blocked': define<BlockedMember, 'forwarding-blocked'>({
+    title: 'Other hosts cannot reach the pods',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D04',
+    explainedBy: ['forwarding-blocked'],
+    examples: [
+      {
+        member: toIp('10.0.0.12'),
+        drop: 'iptables -t filter -A DOCKER-USER -j DROP',
+        filter: 'iptables -A FORWARD -j KUBE-ROUTER-FORWARD',
+        insertion: 'iptables -I DOCKER-USER 4',
+        range: toCidr('10.5.0.0/16'),
+      },
+    ],
+    text: ({ member, drop, filter }) =>
+      `A firewall rule (${drop}) drops connections from the host ${member} to this host's pods. tsflannel does not accept them earlier, because they would then skip a later rule (${filter}).`,
+    fix: ({ insertion, member, range }) =>
+      `${runOnNode([`${insertion} -s ${member} -d ${range} -j RETURN`])} Do so for each host that needs pods, or for their range, and add the rule to your firewall's file.`,
   }),
   'pod-outbound-blocked': define<BlockedPods, 'forwarding-blocked'>({
     title: "Firewall drops the pods' outbound connections",

@@ -26,6 +26,7 @@ import {
   peerSources,
 } from '../rules/config.ts';
 import { findBlockedDetour } from './blocked-detour.ts';
+import { findBlockedMember } from './blocked-members.ts';
 import { DOCKER_TABLE } from './docker-nftables.ts';
 import type { Ruleset } from './evaluator.ts';
 import { dockerZoneBridges, dockerZoneSteps, firewalldChains, rangeSteps } from './firewalld-steps.ts';
@@ -107,7 +108,9 @@ function lesserFaults(
   if (ofSource !== null) return [ofSource];
 
   const ofPods = detour === null ? [] : [problem('pod-exemption-blocked', detour)];
-  return [...leftoverPolicy(rules, config, family), ...ofPods];
+  const member = podBridge === undefined ? null : findBlockedMember(rules, family, podBridge);
+  const ofMembers = member === null ? [] : [problem('pod-members-blocked', member)];
+  return [...leftoverPolicy(rules, config, family), ...ofPods, ...ofMembers];
 }
 
 /** The warning about the first allowed source whose packets are dropped. */

@@ -6,7 +6,7 @@ import { subnetOf } from '../../../cluster/state/leases/lease.ts';
 import { skippedDrops } from '../../../dataplane/firewall/inspection/skipped-drops.ts';
 import {
   DOCKER_USER,
-  hasFinalDrop,
+  memberAccepts,
   type Pods,
 } from '../../../dataplane/firewall/rules/iptables/pod-chain.ts';
 import { bridgeRanges } from '../../../lib/net/bridges.ts';
@@ -38,9 +38,9 @@ function tableNotes(table: ChainTable, pods: Pods, tool: string): readonly strin
   notes.push(
     `If a skipped drop is meant for pods, insert a drop for just the unwanted connections, with the pods' addresses: "${tool} -I ${DOCKER_USER} -s SOURCE -d POD -p tcp --dport PORT -j DROP".`,
   );
-  if (hasFinalDrop(table, pods, DOCKER_USER))
+  if (memberAccepts(table, pods)?.skippedFilter === null)
     notes.push(
-      `Members and allowed sources skip the final drop of ${DOCKER_USER} in ${tool}, and with it the later rules of FORWARD. To keep them from a pod, add the drop with "${tool} -I ${DOCKER_USER}".`,
+      `Members and allowed sources skip the final drop of ${DOCKER_USER} in ${tool}. To keep them from a pod, add the drop with "${tool} -I ${DOCKER_USER}".`,
     );
   return notes;
 }

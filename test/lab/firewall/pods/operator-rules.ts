@@ -54,8 +54,8 @@ export class OperatorRules {
       this.#addDrop(scope, '', ['pods']);
     }
     if (this.#hasFinalDrop) this.#addDrop(scope, this.#pick(['', '-m conntrack --ctstate NEW']), EVERYONE);
-    // As of a policy controller. Members are accepted before a final drop, and so never get here.
-    this.#add('FORWARD', `-d ${this.#localPod()} -j DROP`, this.#hasFinalDrop ? ['members'] : []);
+    // As of a policy controller. Only without it are members accepted before a final drop.
+    if (this.#random.chance(0.7)) this.#add('FORWARD', `-d ${this.#localPod()} -j DROP`);
   }
 
   /** Whether pods must skip every drop that they may. A list of pods makes later drops hold, and so does a set that is not copied. */

@@ -31,11 +31,11 @@ test('doctor notes each drop that pods skip, with the jumps to it, and the check
   });
 });
 
-test('under a final drop, doctor also notes that members skip the rest of FORWARD', () => {
+test('under a final drop, doctor also notes that members skip it', () => {
   expect(firewallCheck([DETOUR, '-j DROP'])?.notes).toEqual([
     expect.stringContaining('(iptables -A DOCKER-USER -j DROP)'),
     ADVICE,
-    expect.stringMatching(/^Members and allowed sources .* FORWARD/),
+    expect.stringMatching(/^Members and allowed sources skip the final drop/),
   ]);
 });
 

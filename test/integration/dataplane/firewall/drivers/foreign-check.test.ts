@@ -171,3 +171,28 @@ test('status has both problems, and follows br_netfilter without a change of rul
   settings.set(BRIDGE_FILTER[4], '1');
   await becomes('the problems', codes, ['pod-outbound-blocked']);
 });
+
+test.each([
+  ['a filter for pods', [], ['-d 10.5.1.7/32 -j DROP'], true],
+  [
+    'that filter, and a return for the members',
+    ['-s 192.0.2.0/24 -d 10.5.0.0/16 -j RETURN'],
+    ['-d 10.5.1.7/32 -j DROP'],
+    false,
+  ],
+  ['no filter', [], [], false],
+])(
+  'under a final drop in DOCKER-USER with %s, blocked members are reported only if there are any',
+  async (_, user, later, isBlocked) => {
+    const detour = `-s 10.5.0.0/16 -d 10.5.0.0/16 -g TSFLANNEL-PODS-USER`;
+    const chains = [':DOCKER-USER -', ':TSFLANNEL-PODS -', ':TSFLANNEL-PODS-USER -'];
+    const rules = [REPLIES, '! -d 10.5.0.0/16 -i cni0 -j ACCEPT', detour, ...user, '-j DROP'].map(
+      (rule) => `-A DOCKER-USER ${rule}`,
+    );
+    const saved = [forward('-j DOCKER-USER', ...later).saved, ...chains, ...rules].join('\n');
+    const fix = expect.stringMatching(/"iptables -I DOCKER-USER 4 -s [\d.]+ -d 10\.5\.0\.0\/16 -j RETURN"/);
+    expect(await problemsOf({ saved })).toMatchObject(
+      isBlocked ? [{ code: 'pod-members-blocked', fix }] : [],
+    );
+  },
+);

@@ -257,6 +257,34 @@ test.each([
   );
 });
 
+test.each<[string, boolean, Chains]>([
+  ['a drop for a pod', false, { FORWARD: [USER, FILTER] }],
+  [
+    "a controller's filter",
+    false,
+    { FORWARD: [USER, '-j policy'], policy: ['-m mark ! --mark 0x1 -j DROP'] },
+  ],
+  ['a filter beside its final drop', false, { FORWARD: [USER, '-j mine'], mine: [FILTER, REJECT] }],
+  ['only a final drop', true, { FORWARD: [USER, REJECT] }],
+  ['a filter before DOCKER-USER', true, { FORWARD: [FILTER, USER] }],
+  [
+    'only the drops of kube-proxy and Docker',
+    true,
+    {
+      FORWARD: [USER, '-j DOCKER-INTERNAL', '-j KUBE-SERVICES', '-m conntrack --ctstate INVALID -j DROP'],
+      'DOCKER-INTERNAL': ['! -d 172.18.0.0/16 -i br-1 -j DROP'],
+      'KUBE-SERVICES': ['-d 10.96.0.9/32 -j REJECT', '-p tcp -m addrtype --dst-type LOCAL -j REJECT'],
+    },
+  ],
+])(
+  'with %s in FORWARD, members are accepted before the final drop of DOCKER-USER: %s',
+  (_, isAccepted, chains) => {
+    const table = repaired(tableOf({ ...chains, 'DOCKER-USER': [REJECT] }));
+    expect(table['DOCKER-USER']?.rules.includes(`-A DOCKER-USER ${JUMP}`)).toBe(isAccepted);
+    expect(repair(chainsOf(table), WANTED)).toEqual([]);
+  },
+);
+
 test('a chain that bans and drops every sender does not add pods to its set', () => {
   const chains = { FORWARD: [USER], 'DOCKER-USER': ['-j ban'], ban: ['-j SET --add-set banned src', REJECT] };
   expect(repaired(tableOf(chains))).toMatchObject(tableOf({ 'TSFLANNEL-PODS-USER': ['-j RETURN'] }));
