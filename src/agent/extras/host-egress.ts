@@ -16,6 +16,10 @@ export function startEgress({ network, extras, resources, log, parts, provide }:
   const egress = new EgressKeeper({
     engine: extras.engine,
     snapshot: () => dataPlane.snapshot,
+    formerNetworks: () =>
+      resources.formerNetworks
+        .besides(dataPlane.snapshot?.networks?.list ?? [], extras.engine.state)
+        .map((former) => former.network),
     readEnvironment: () => hostEnvironment({ network, extras }),
     tables: resources.urgentTables,
     system,

@@ -63,6 +63,8 @@ export function dataFiles(dataDir: string) {
     denials: join(dataDir, 'denials.json'),
     /** The bridges of Compose projects with limited egress, and the connections that `--egress` has denied. */
     egress: join(dataDir, 'egress.json'),
+    /** The restricted networks of this host. It outlasts the membership, as their containers may. */
+    restrictions: join(dataDir, 'restrictions.json'),
     /** The directory with the last known containers of each host. */
     lastLists: join(dataDir, 'last-containers'),
     /** The directory with copies of the cluster's state. */

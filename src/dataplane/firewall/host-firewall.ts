@@ -61,6 +61,7 @@ import { type FirewallConfig, familyOf, localNetworks } from './rules/config.ts'
 import type { DockerBridges } from './rules/foreign/kernel-rules.ts';
 import { type FilterFound, NOTHING_MISSING } from './rules/iptables/iptables-filter.ts';
 import { findLocalBridges } from './rules/main/local-bridges.ts';
+import { restrictedNetworks } from './rules/restricted/restriction-tables.ts';
 import { withNetworks } from './rules/variants.ts';
 
 /** The most rounds of one `apply`. Rules that another program keeps undoing wait for the next `apply`. */
@@ -403,7 +404,7 @@ export class HostFirewall implements Firewall {
       foreignBridges: findForeignBridges(given, interfaces.links),
       localBridges: findLocalBridges(given, interfaces.links),
     };
-    if (!localNetworks(given).some(({ egress }) => egress === 'internet')) return config;
+    if (!restrictedNetworks(given).some(({ egress }) => egress === 'internet')) return config;
     const memberIps = given.families.flatMap((family) => family.memberIps);
     return { ...config, environment: environmentOf(interfaces, memberIps, this.#resolvers()) };
   }

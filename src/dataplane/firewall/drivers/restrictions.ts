@@ -16,17 +16,12 @@ import { combine, type Outcome } from '../../../linux/firewall/outcome.ts';
 import type { System } from '../../../linux/system.ts';
 import type { NetworkNeeds } from '../firewall.ts';
 import type { HostInterfaces } from '../inspection/routing-zones.ts';
-import {
-  type FirewallConfig,
-  type FirewallNetwork,
-  localNetworks,
-  type NetworkEnvironment,
-} from '../rules/config.ts';
+import type { FirewallConfig, FirewallNetwork, NetworkEnvironment } from '../rules/config.ts';
 import {
   closedBridgeTables,
   isEnforced,
-  isRestricted,
   RESTRICTION_TABLE,
+  restrictedNetworks,
   restrictionTables,
 } from '../rules/restricted/restriction-tables.ts';
 import type { Failures } from './failures.ts';
@@ -85,9 +80,9 @@ export class RestrictionDriver {
   }
 
   async apply(config: FirewallConfig, failures: Failures): Promise<Restricted> {
-    const networks = localNetworks(config).filter(isRestricted);
+    const networks = restrictedNetworks(config);
     const packetTables = restrictionTables(networks, config.environment ?? { nearby: [], resolvers: [] });
-    this.#wanted = networks;
+    this.#wanted = networks.filter((network) => !config.formerNetworks?.includes(network));
     this.#adoptInherited(networks);
 
     const outcome = combine(

@@ -43,6 +43,8 @@ export interface HostEnvironment extends NetworkEnvironment {
 export interface EgressKeeperOptions {
   readonly engine: Pick<EngineWatcher, 'state' | 'client' | 'containers'>;
   readonly snapshot: () => LeaseSnapshot<NetworkConfig> | null;
+  /** The restricted networks that the cluster no longer knows. Their projects stay confined. */
+  readonly formerNetworks?: () => readonly NamedNetwork[];
   readonly readEnvironment: () => Promise<HostEnvironment>;
   readonly tables: Pick<NftTables, 'claim' | 'deleteElements'>;
   readonly system: SetReader;
@@ -169,7 +171,8 @@ export class EgressKeeper {
   }
 
   get #networks(): readonly NamedNetwork[] {
-    return this.#options.snapshot()?.networks?.list.filter(isRecorded) ?? [];
+    const { snapshot, formerNetworks } = this.#options;
+    return [...(snapshot()?.networks?.list ?? []), ...(formerNetworks?.() ?? [])].filter(isRecorded);
   }
 
   get #refusal(): unknown {

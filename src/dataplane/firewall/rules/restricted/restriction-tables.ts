@@ -13,7 +13,12 @@ import { hasMark, MARKS } from '../../../../linux/firewall/marks.ts';
 import { baseChain, regularChain, type Table } from '../../../../linux/firewall/nft/nft-description.ts';
 import { anyOf, hashSet, intervalSet } from '../../../../linux/firewall/nft/nft-text.ts';
 import { midStreamRechecks } from '../common/mid-stream.ts';
-import type { FirewallNetwork, NetworkEnvironment } from '../config.ts';
+import {
+  type FirewallConfig,
+  type FirewallNetwork,
+  localNetworks,
+  type NetworkEnvironment,
+} from '../config.ts';
 import { sameNetwork } from '../networks/isolation-sets.ts';
 import { egressIpv6Tables, egressRules } from './egress.ts';
 
@@ -29,8 +34,10 @@ export function isEnforced({ policy }: Pick<FirewallNetwork, 'policy'>): boolean
   return policy === 'enforce';
 }
 
-export function isRestricted(network: FirewallNetwork): boolean {
-  return isEnforced(network) || network.egress === 'internet';
+/** The networks whose restrictions this host applies. */
+export function restrictedNetworks(config: FirewallConfig): readonly FirewallNetwork[] {
+  const all = [...localNetworks(config), ...(config.formerNetworks ?? [])];
+  return all.filter((network) => isEnforced(network) || network.egress === 'internet');
 }
 
 /** The tables of the families `ip` and `ip6`. */
