@@ -61,6 +61,17 @@ const ADMISSION_CAUSES = {
   },
 } as const;
 
+const IMAGE_LABELS = {
+  project: {
+    effect: 'names a Compose project, which counts only for containers that Compose has created',
+    fix: 'If the container belongs to that project, recreate it with "--label com.docker.compose.oneoff=false".',
+  },
+  'allow-from': {
+    effect: `has the label ${ALLOW_FROM_LABEL}, which can permit only clients of the container's own project`,
+    fix: "To permit the other clients, set that label on the container. Its value must differ from the image's, so end it with a comma.",
+  },
+} as const;
+
 function causesOf<T extends object>(causes: T): readonly (keyof T)[] {
   return Object.keys(causes) as (keyof T)[];
 }
@@ -92,6 +103,14 @@ export const RESTRICTION_PROBLEMS = {
     text: ({ cause, container, entry, count }) =>
       `The label ${ALLOW_FROM_LABEL} of ${container} grants nothing: ${INVALID_CAUSES[cause].reason(entry)}${andMore(count)}.`,
     fix: ({ cause }) => INVALID_CAUSES[cause].fix,
+  }),
+  'image-label-ignored': defineForRaft({
+    title: 'Label of an image is ignored',
+    severity: 'warning',
+    check: 'D24',
+    examples: causesOf(IMAGE_LABELS).map((label) => ({ label, containers })),
+    text: (facts) => `The image of ${list(facts.containers)} ${IMAGE_LABELS[facts.label].effect}.`,
+    fix: ({ label }) => IMAGE_LABELS[label].fix,
   }),
   'allow-from-bypassed': defineForRaft({
     title: 'Allow-from label does not protect its container',

@@ -7,6 +7,7 @@ import { settlesWithin } from '../../lib/async/deadline.ts';
 import { PATIENCE_MS } from '../engine/connections.ts';
 import { type EngineClient, EngineError, isAbsent } from '../engine/engine-client.ts';
 import { type EngineContainer, type ListedContainer, parseInspection } from './containers.ts';
+import { ImageLabels, imageIdOf } from './image-labels.ts';
 
 export type InspectionResult = EngineContainer | EngineError;
 
@@ -32,6 +33,7 @@ export class ContainerInspector {
   /** Whether the last round lacks the result for a container that is not yet stuck, so that another round has to follow. */
   isBehind = false;
   readonly #client: Pick<EngineClient, 'get'>;
+  readonly #images: ImageLabels;
   readonly #onLateResponse: () => void;
   /** The finished inspections by container id, the oldest first. */
   readonly #inspections = new Map<string, Inspection>();
@@ -42,6 +44,7 @@ export class ContainerInspector {
 
   constructor(client: Pick<EngineClient, 'get'>, onLateResponse: () => void) {
     this.#client = client;
+    this.#images = new ImageLabels(client);
     this.#onLateResponse = onLateResponse;
   }
 
@@ -140,11 +143,18 @@ export class ContainerInspector {
     const { id } = listed;
     const request: Request = { sentAtMs: performance.now(), isOutdated: false };
     this.#requests.set(id, request);
-    const parse = (value: unknown): EngineContainer => parseInspection(listed, value, this.#keepsLabels);
-    const result = await this.#client.get(`/containers/${id}/json`, parse).catch(asEngineError);
+    const result = await this.#read(listed).catch(asEngineError);
     this.#requests.delete(id);
     this.#inspections.delete(id);
     if (!request.isOutdated) this.#inspections.set(id, { listed, result });
+  }
+
+  async #read(listed: ListedContainer): Promise<EngineContainer> {
+    const { container, imageId } = await this.#client.get(`/containers/${listed.id}/json`, (value) => ({
+      container: parseInspection(listed, value, this.#keepsLabels),
+      imageId: imageIdOf(value),
+    }));
+    return await this.#images.addTo(container, imageId);
   }
 
   #noteDelays(containers: readonly ListedContainer[]): void {

@@ -10,6 +10,7 @@ import { type EngineClient, EngineError } from '../engine/engine-client.ts';
 import type { EngineEvent } from '../engine/engine-event.ts';
 import { ContainerInspector } from './container-inspector.ts';
 import type { EngineContainer, ListedContainer } from './containers.ts';
+import { withoutInheritedProject } from './image-labels.ts';
 import { markInitContainers } from './init-containers.ts';
 import { worthInspecting } from './worth-inspecting.ts';
 
@@ -138,7 +139,7 @@ export class ContainerTracker {
         reason: `cannot inspect it: ${result.message}`,
       });
     }
-    const marked = markInitContainers(containers);
+    const marked = markInitContainers(containers).map(withoutInheritedProject);
     this.#replace(marked.map((each) => this.#withEvents(each, this.#changes.get(each.id))));
     this.#isReadingChanges = false;
     this.#hasRead = true;

@@ -51,6 +51,10 @@ export interface EngineEndpoint {
 export interface EngineContainer extends ListedContainer {
   /** The details from `inspect`; null for a container that was not inspected. */
   readonly details: ContainerDetails | null;
+  /** The keys of the `labels` that its image has with the same value. Read only if it has a project or an allow-from label. */
+  readonly inheritedLabels?: readonly string[];
+  /** Set if Compose's labels are left out, because only its image has set them. */
+  readonly hasIgnoredProject?: true;
 }
 
 export interface ContainerDetails {

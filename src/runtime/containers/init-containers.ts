@@ -16,6 +16,11 @@ export function isInitContainer(labels: EngineContainer['labels']): boolean {
   return Boolean(labels[HOOK]);
 }
 
+/** Whether these are the labels that an image built by Compose passes on to the containers of a plain `docker run`. */
+export function hasLabelsOfBuild(labels: EngineContainer['labels']): boolean {
+  return COMPOSE_VERSION in labels && !(COMPOSE_ONE_OFF in labels) && !isInitContainer(labels);
+}
+
 /** Whether a container does some work and ends. It serves nobody, whatever labels and ports it has inherited. */
 export function isTask(labels: EngineContainer['labels']): boolean {
   return isInitContainer(labels) || isJob(labels);

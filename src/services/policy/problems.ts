@@ -22,6 +22,7 @@ export const policyProblems: (catalog: Catalog) => readonly Problem[] = cached((
   return [
     ...named.filter(hasPolicy).flatMap((network) => unmatchedOn(catalog, network)),
     ...invalidLabels(labelled),
+    ...ignoredImageLabels(running, named),
     ...bypassedLabels(labelled, named),
   ];
 });
@@ -45,6 +46,16 @@ function invalidLabels(labelled: Containers): readonly Problem[] {
     const shown = printable(entry.slice(0, ENTRY_LENGTH_MAX));
     return problem('allow-from-invalid', { container: name, cause, entry: shown, count: cases.length });
   });
+}
+
+function ignoredImageLabels(running: Containers, named: readonly NetworkWithSlice[]): readonly Problem[] {
+  const restricted = named.filter(hasPolicy).map(({ id }) => id);
+  const cases = running.flatMap(({ name, networks, ignoredImageLabel: label }) =>
+    label !== undefined && networks.some((id) => restricted.includes(id)) ? { name, label } : [],
+  );
+  return [...groupBy(cases, ({ label }) => label)].map(([label, same]) =>
+    problem('image-label-ignored', { label, containers: same.map(({ name }) => name) }),
+  );
 }
 
 function bypassedLabels(labelled: Containers, named: readonly NetworkWithSlice[]): readonly Problem[] {

@@ -2,7 +2,11 @@
 import { createHash } from 'node:crypto';
 import { isShortId, LABEL, type NamedContainer } from '../../../cluster/state/containers/names.ts';
 import { COMPOSE_PROJECT, type EngineContainer } from '../../../runtime/containers/containers.ts';
-import { COMPOSE_ONE_OFF, isInitContainer } from '../../../runtime/containers/init-containers.ts';
+import {
+  COMPOSE_ONE_OFF,
+  hasLabelsOfBuild,
+  isInitContainer,
+} from '../../../runtime/containers/init-containers.ts';
 
 const COMPOSE = 'com.docker.compose';
 export const COMPOSE_SERVICE: string = `${COMPOSE}.service`;
@@ -30,11 +34,7 @@ export interface Compose {
 }
 
 export function composeOf(labels: EngineContainer['labels']): Compose {
-  const isFromCompose = COMPOSE_ONE_OFF in labels || isInitContainer(labels);
-  // An image that Compose has built passes its project and service on to the containers of a plain `docker
-  // run`.
-  const isInherited = !isFromCompose && labels[`${COMPOSE}.version`] !== undefined;
-  if (isInherited) return { project: null, service: null, dependencies: [] };
+  if (hasLabelsOfBuild(labels)) return { project: null, service: null, dependencies: [] };
   const project = labels[COMPOSE_PROJECT];
   return {
     project: project ? projectLabel(project) : null,

@@ -2,6 +2,7 @@
 
 import { sizeOf } from '../../../cluster/state/containers/digest.ts';
 import { type ContainerIdentity, inAddressOrder } from '../../../cluster/state/containers/identities.ts';
+import { ALLOW_FROM_LABEL } from '../../../config/domain.ts';
 import { ALLOW_ENTRIES_MAX } from '../../../config/limits.ts';
 import {
   hasPolicy,
@@ -24,21 +25,40 @@ import type { AllowFromFault, LocalContainer } from './local-container.ts';
  * `io.tsflannel.allow-from`, or null.
  */
 export function identityOf(
-  { id, name, labels }: EngineContainer,
+  { id, name, labels, inheritedLabels, hasIgnoredProject }: EngineContainer,
   compose: Compose,
   label: string | null,
-): Pick<LocalContainer, 'identity' | 'allowFromFault'> {
+): Pick<LocalContainer, 'identity' | 'allowFromFault' | 'ignoredImageLabel'> {
   const project = compose.project === null ? null : validName(labels[COMPOSE_PROJECT]?.toLowerCase());
   const service = project === null ? null : validName(labels[COMPOSE_SERVICE]);
   const identity = { name: validName(name) ?? id, project, service };
-  if (label === null) return { identity, allowFromFault: null };
-  if (label.toLowerCase() === NO_ENTRY)
-    return { identity: { ...identity, allowFrom: NONE }, allowFromFault: null };
+  const plain = {
+    identity,
+    allowFromFault: null,
+    ...(hasIgnoredProject && { ignoredImageLabel: 'project' as const }),
+  };
+  if (label === null) return plain;
+  if (label.toLowerCase() === NO_ENTRY) return { ...plain, identity: { ...identity, allowFrom: NONE } };
 
   const entries = splitEntries(label);
   const allowFromFault = faultOf(entries, project);
-  const allowFrom = allowFromFault === null ? entries.flatMap((entry) => labelEntry(entry) ?? []) : NONE;
-  return { identity: { ...identity, allowFrom }, allowFromFault };
+  const written = allowFromFault === null ? entries.flatMap((entry) => labelEntry(entry) ?? []) : NONE;
+  const isInherited = inheritedLabels?.includes(ALLOW_FROM_LABEL) === true;
+  const allowFrom = isInherited ? withinProject(written, project) : written;
+  return {
+    ...plain,
+    identity: { ...identity, allowFrom },
+    allowFromFault,
+    ...(allowFrom.join() !== written.join() && { ignoredImageLabel: 'allow-from' }),
+  };
+}
+
+/** The part of these entries that a container without the label permits too: clients of its own project. */
+function withinProject(entries: readonly string[], project: string | null): readonly string[] {
+  if (project === null) return NONE;
+  const narrowed = entries.map((entry) => entry.replace(/^\*\/\*/, '*'));
+  const own = narrowed.filter((entry) => /^[^/]*(:|$)/.test(entry) || entry.startsWith(`${project}/`));
+  return [...new Set(own)];
 }
 
 function validName(name: string | undefined): string | null {

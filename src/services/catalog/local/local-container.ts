@@ -105,6 +105,8 @@ export interface LocalContainer extends Client {
   /** Its identity for a network's policy. */
   readonly identity: Omit<ContainerIdentity, 'address'>;
   readonly allowFromFault: AllowFromFault | null;
+  /** The label of its image that was ignored, because it would claim a project or permit further clients. */
+  readonly ignoredImageLabel?: 'project' | 'allow-from';
   readonly publishesPorts: boolean;
   /** The host's ports that it publishes while it runs; left out if there are none. */
   readonly bindings?: readonly PortBinding[];
