@@ -1,8 +1,6 @@
 /** The web UI's requests to `tsflannel ui`. The server reads from the agents only while a request is open. */
-import type { UserError } from '../../lib/errors.ts';
-import { CURRENT_MS } from './model/freshness.ts';
+import { CURRENT_MS, type Failure } from './model/freshness.ts';
 
-export type Failure = Pick<UserError, 'text' | 'fix'>;
 export type Query = Readonly<Record<string, string>>;
 export type Result<T> = { readonly value: T } | { readonly failure: Failure };
 

@@ -1,5 +1,7 @@
 /** Decides whether the data on the page is current. Pure. */
-import type { Failure } from '../server-client.ts';
+import type { UserError } from '../../../lib/errors.ts';
+
+export type Failure = Pick<UserError, 'text' | 'fix'>;
 
 /**
  * How long data counts as current after the server has confirmed it, which it does every few seconds. Time

@@ -4,12 +4,11 @@ import { duration } from '../../../lib/text/duration.ts';
 import { type Content, h } from '../element.ts';
 import { type Cluster, lastSeen } from '../model/cluster.ts';
 import { fullName } from '../model/flows.ts';
-import type { Outdated } from '../model/freshness.ts';
+import type { Failure, Outdated } from '../model/freshness.ts';
 import { type Condition, containerCondition, type Tone } from '../model/health.ts';
 import { detailsUrl, type Route } from '../model/route.ts';
 import { containerKey, type Service } from '../model/services.ts';
 import { timeText } from '../model/words.ts';
-import type { Failure } from '../server-client.ts';
 
 /** The status icon for `tone`. Without `label` it is decorative, for use beside a text that gives the status. */
 export function mark(tone: Tone, label: string | null = null): Content {
