@@ -145,6 +145,15 @@ async function addSocket(path: string): Promise<void> {
   await once(server, 'listening');
 }
 
+test('a host whose SSH configuration has a RemoteCommand is reached', async () => {
+  const refusal = "echo 'Cannot execute command-line and remote command.' >&2; exit 255";
+  write('tools', {
+    ssh: SSH.replace('shift', `case $* in *RemoteCommand=none*) ;; *) ${refusal} ;; esac\nshift`),
+  });
+  addHost('a', MEMBER);
+  expect(await run('--init a')).toMatchObject(SUCCESS);
+});
+
 describe('a listed member', () => {
   test.each([
     ['has no unit', { 'run/systemd/system/.keep': '' }],

@@ -205,6 +205,15 @@ describe("sudo's password", () => {
     expect(await tryRun(['grep', '-rl', '--devices=skip', SECRET, directory])).toMatchObject({ stdout: '' });
   });
 
+  test('the terminal echoes again although stty cannot read its own settings, as that of an older uutils', async () => {
+    putProgram('stty', 'case $1 in *:*:*) exit 1 ;; esac\nexec /bin/stty "$@"');
+    expect(await onTerminal([password(PASSWORD_A)], ['--init', 'host-a'])).toMatchObject({
+      code: 0,
+      prompts: 1,
+    });
+    rmSync(join(directory, 'bin/stty'));
+  });
+
   test('asks again after a mistyped password, and gives up after three', async () => {
     const words = ['--init', 'host-a'];
     const wrong = password(`${SECRET}-wrong`);
