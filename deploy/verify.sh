@@ -35,12 +35,13 @@ build_and_install() {
   local unpacking=$!
   need_debian_engines || true # the tests that start a missing one fail, the others run
   need_debian_compose || true
+  need_debian_ssh || true
   wait "$unpacking"
   wait "$building"
 }
 
 install_for_default_run() {
-  need_tools curl:curl ethtool:ethtool iperf3:iperf3 /usr/lib/cni/bridge:containernetworking-plugins
+  need_tools curl:curl ethtool:ethtool iperf3:iperf3 /usr/lib/cni/bridge:containernetworking-plugins "${move_tools[@]}"
 }
 
 install_for_full_run() {

@@ -113,6 +113,9 @@ unpack_busybox() (
 # What every lab runs, as PROGRAM:PACKAGE.
 lab_tools=(ip:iproute2 iptables:iptables nft:nftables ping:iputils-ping sysctl:procps unshare:util-linux)
 
+# What a move of data runs, and what its tests fill and compare the data with.
+move_tools=(rsync:rsync getfattr:attr setfacl:acl setcap:libcap2-bin python3:python3)
+
 # need_programs PROGRAM:PACKAGE...: installs the missing ones, or names them where it cannot.
 need_programs() {
   local programs=() packages=() entry
@@ -135,7 +138,7 @@ need_tools() {
 need_test_programs() {
   need_tools curl:curl systemd-analyze:systemd groff:groff-base zsh:zsh fish:fish iperf3:iperf3 ethtool:ethtool \
     dnsmasq:dnsmasq-base mkfs.ext4:e2fsprogs musl-gcc:musl-tools /usr/lib/cni/bridge:containernetworking-plugins \
-    ipset:ipset gpg:gpg gpg-agent:gpg-agent gpgv:gpgv xz:xz-utils openssl:openssl
+    ipset:ipset gpg:gpg gpg-agent:gpg-agent gpgv:gpgv xz:xz-utils openssl:openssl "${move_tools[@]}"
 }
 
 need_browser() { need_programs chromium:chromium; }
@@ -144,7 +147,7 @@ need_browser() { need_programs chromium:chromium; }
 need_lab() { need_test_machine && need_empty_top_cgroup && need_test_programs && need_debian_firewalls; }
 
 # What a lab also needs for real containers.
-need_docker() { need_engine && need_debian_engines && need_debian_compose && need_debian_nginx; }
+need_docker() { need_engine && need_debian_engines && need_debian_compose && need_debian_nginx && need_debian_ssh; }
 
 # The User-Mode Linux of test/guest/run.sh, and the programs that only its tests start.
 guest_kernel=/var/cache/tsflannel-guest

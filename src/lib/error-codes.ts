@@ -40,7 +40,8 @@ export const ERROR_CODES = {
     'last-member': 'the last host cannot leave or be removed',
     'malformed-request': 'the agent does not understand the request',
     'membership-damaged': 'the membership file cannot be read',
-    'move-failed': '`spread --data-from` cannot reach the old host, or its copy has failed',
+    'move-failed':
+      '`spread --data-from` cannot reach the old host, its copy has failed, or a moved service does not work',
     'network-isolated': 'the target of `ping` is on a named network that this host cannot access',
     'no-capability': 'the process lacks CAP_NET_ADMIN',
     'no-docker-unit': 'Docker has no systemd unit that takes a drop-in',

@@ -86,8 +86,9 @@ const PREFER_LOCAL_MIN = 1.2;
 /** The most that an open web UI may add to an agent, in percent of a core. */
 const WEB_UI_MAX = 2;
 
-/** The longest time of a move's copy, relative to `docker cp` over SSH, and the most memory of the command. */
-const MOVE_TIME_MAX = 1.2;
+/** The longest time and downtime of a move, relative to 1.3.0, and the most memory of the command. */
+const MOVE_TIME_MAX = 1.5;
+const MOVE_DOWNTIME_MAX = 0.2;
 const MOVE_MEMORY_MB_MAX = 200;
 
 /** The most that a start or an idle agent may cost, relative to the last release. */
@@ -139,10 +140,24 @@ function rows({
   ];
 }
 
-function moveRows({ what, ratio: measured, memoryMb }: MoveRow): readonly Row[] {
+function moveRows({ what, hasBudget, now, released }: MoveRow): readonly Row[] {
+  const times: readonly Row[] = [
+    [
+      `a move of ${what}: downtime against 1.3.0`,
+      ratio(now.downtimeMs, released.downtimeMs),
+      'at most',
+      MOVE_DOWNTIME_MAX,
+    ],
+    [
+      `a move of ${what}: whole time against 1.3.0`,
+      ratio(now.totalMs, released.totalMs),
+      'at most',
+      MOVE_TIME_MAX,
+    ],
+  ];
   return [
-    [`a move of ${what}: its copy against docker cp over SSH`, measured, 'at most', MOVE_TIME_MAX],
-    [`a move of ${what}: memory, MB`, memoryMb, 'at most', MOVE_MEMORY_MB_MAX],
+    ...(hasBudget ? times : []),
+    [`a move of ${what}: memory, MB`, now.memoryMb, 'at most', MOVE_MEMORY_MB_MAX],
   ];
 }
 

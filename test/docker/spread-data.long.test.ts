@@ -2,8 +2,6 @@
  * `spread --data-from` over a real sshd, between Docker 28 on host a, 20.10 on b and 26 on c: what it copies, what it
  * refuses, and what it does when the copy fails. Only in the long run.
  */
-import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { run } from '../support/command.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
@@ -11,9 +9,10 @@ import { ENGINES } from '../support/docker/docker-engine.ts';
 import { listingOf, MovingStore } from '../support/docker/moving-store.ts';
 import { box, client, SpreadProject, server } from '../support/docker/spread-project.ts';
 import { allowSsh, loginsAt } from '../support/docker/ssh-logins.ts';
-import { until } from '../support/eventually.ts';
+import { becomes, until } from '../support/eventually.ts';
 import type { Named } from '../support/lab/cluster.ts';
 import { useLab } from '../support/lab/use-lab.ts';
+import { unpackReleasedBuild } from '../support/releases/build.ts';
 
 const TO_B = 'a=web b=db --data-from root@a';
 const TO_A = 'a --data-from b';
@@ -36,26 +35,6 @@ useLab(async (lab) => {
 
 const startedAt = (on: string, name = 'shop-db-1'): Promise<string> =>
   host(on).engine.docker(['inspect', '--format={{.State.Status}} {{.State.StartedAt}}', name]);
-
-/** Runs `work` while a script stands in for a program of a host. */
-async function withProgram<T>(on: string, name: string, script: string, work: () => Promise<T>): Promise<T> {
-  const path = join(host(on).agent.host.directory, 'bin', name);
-  const original = existsSync(path) ? readFileSync(path) : null;
-  writeFileSync(path, `#!/bin/sh\n${script}\n`, { mode: 0o755 });
-  try {
-    return await work();
-  } finally {
-    if (original === null) rmSync(path);
-    else writeFileSync(path, original);
-  }
-}
-
-/** Runs the commands in a move's last lines. */
-async function followAdvice(project: SpreadProject, output: string): Promise<void> {
-  const steps = [...output.matchAll(/^ {2}on (\w): (.*)/gm)];
-  expect(steps).not.toEqual([]);
-  for (const [, on = '', line = ''] of steps) await project.shell(on, line);
-}
 
 test('a dry run and a missing --yes show what would move, and change nothing', async () => {
   const before = await startedAt('a');
@@ -80,7 +59,7 @@ test('a dry run and a missing --yes show what would move, and change nothing', a
     { service: 'db', source: expect.stringContaining('db.conf'), reason: 'configuration' },
   ]);
   expect(risks).toEqual([
-    expect.stringContaining('db would be down'),
+    expect.stringContaining('be down for the last pass'),
     expect.stringContaining('(web) are cut off from db'),
   ]);
   expect(await shop.refusal('b', TO_B)).toMatchObject({ code: 'needs-yes' });
@@ -116,12 +95,20 @@ test.each([
     'docker rm other && docker volume rm shop_data',
   ],
   [
-    'a link out of the project',
+    'a link to a used directory outside the project',
     'b',
-    'mkdir ../out && ln -s ../out files',
+    'mkdir ../out && touch ../out/other && ln -s ../out files',
     'a',
-    /outside the project/,
+    /outside the project's directory, and this host has files there/,
     'rm files',
+  ],
+  [
+    'an old rsync',
+    'a',
+    `printf '#!/bin/sh\\necho rsync  version 3.1.2' >../bin/rsync && chmod +x ../bin/rsync`,
+    'a',
+    /needs rsync 3.1.3 or later on a, which has 3.1.2.*apt-get install rsync/,
+    'rm ../bin/rsync',
   ],
   [
     'a missing image',
@@ -165,8 +152,8 @@ test('a project that was never spread moves whole, with one login, and the old h
   expect(await shop.remnants('b')).toBe('');
   expect(await shop.shell('b', 'docker volume ls --quiet --filter label=backup=daily')).toBe('shop_data\n');
   expect(await shop.shell('b', 'docker compose up --detach 2>&1')).not.toMatch(/warn|Recreate/i);
-  expect(output).toMatch(/cut off from db.*"docker compose up" there would start the old data/s);
-  await followAdvice(shop, output);
+  expect(output).toMatch(/cut off from db.*"docker compose up" fails there/s);
+  await shop.followAdvice(output);
 });
 
 test('repeating a finished move changes nothing, and an outdated source replaces nothing', async () => {
@@ -185,61 +172,78 @@ test('repeating a finished move changes nothing, and an outdated source replaces
 
 /** Expects that a move to host a fails, and that the database then runs on b as before. */
 async function expectRollback(attempt: () => Promise<string>, message: RegExp): Promise<void> {
+  const directories = [...shop.directories('a'), ...shop.directories('b')];
   const listings = (): Promise<readonly string[]> =>
-    listingOf([...shop.directories('a'), ...shop.directories('b')]);
+    listingOf(directories.filter((path) => !/moving/.test(path)));
   const before = await listings();
   const output = await attempt();
   expect(output).toMatch(message);
   expect(output).toMatch(/shop-db-1 runs on b again/);
   expect(await shop.running()).toEqual(['b']);
-  expect(await shop.remnants('a')).toBe('');
   expect(await listings()).toEqual(before);
 }
 
-/** A move to host a that fails, with these commands in place of each extraction. */
-function withTar(script: string): () => Promise<string> {
-  const wrapper = `[ "$1" = --extract ] || exec /usr/bin/tar "$@"\n${script}`;
+/** A move to host a that fails, with these commands in place of rsync in the last pass. */
+function withLastPass(commands: string): () => Promise<string> {
   return () =>
-    withProgram('a', 'tar', wrapper, () => shop.shell('a', `! tsflannel spread ${TO_A} --yes 2>&1`));
+    shop.withProgram('a', 'unshare', shop.inLastPass('b', commands), () =>
+      shop.shell('a', `! tsflannel spread ${TO_A} --yes 2>&1`),
+    );
 }
 
+const RSYNC = '/usr/bin/unshare "$@"';
+
 test('the old container runs again after a full disk', async () => {
-  const full = `exec unshare --mount sh -c 'mount -t tmpfs -o size=1m none . && cd "$PWD" && exec /usr/bin/tar "$@"' tar "$@"`;
-  await expectRollback(withTar(full), /No space left|Wrote only/);
+  const full = `exec /usr/bin/unshare --mount sh -c 'mount -t tmpfs -o size=1m none . && cd "$PWD" && exec ${RSYNC}' sh "$@"`;
+  await expectRollback(withLastPass(full), /No space left/);
 });
 
 test('the old container runs again after a lost connection', async () => {
   const sessions = `$(sed 's|[0-9][0-9]*|/proc/&/cmdline|g' /proc/$PPID/task/$PPID/children)`;
   const disconnect = `ssh -o "$(cat ${sessions} | grep -zm1 ControlPath | tr -d '\\0')" -O exit b 2>/dev/null`;
-  await expectRollback(withTar(`${disconnect}; exec /usr/bin/tar "$@"`), /Cannot reach Docker on b/);
+  await expectRollback(
+    withLastPass(`${disconnect}; exec ${RSYNC}`),
+    /Cannot (reach Docker on|copy .* from) b/,
+  );
 });
 
 test('the old container runs again after Ctrl-C', async () => {
-  // A terminal sends the signal to the command's `ssh` and `tar` too.
-  await expectRollback(withTar('kill -INT $PPID $(cat /proc/$PPID/task/$PPID/children)'), /interrupted/);
+  // A terminal sends the signal to the command's `ssh` and rsync too.
+  await expectRollback(withLastPass('kill -INT $PPID $(cat /proc/$PPID/task/$PPID/children)'), /interrupted/);
 });
 
-test('a start of the old container during the copy voids it', async () => {
+test('a start of the old container during the last pass voids the copy', async () => {
   const start = `DOCKER_HOST=${host('b').engine.socket} docker start shop-db-1 >/dev/null`;
-  await expectRollback(withTar(`/usr/bin/tar "$@" && ${start}`), /was started on b during the move/);
+  await expectRollback(withLastPass(`${RSYNC} && ${start}`), /was started on b during the move/);
 });
 
-test('a copy that is smaller than its volume is not used', async () => {
-  // Docker skips a file that it cannot read. To the command, that looks like a megabyte more in the volume.
-  const { client: docker } = host('b').engine;
-  const script = `
-    read -r request
-    case $request in
-      *system/df*) { echo "$request"; cat; } | ${docker} "$@" | sed -u 's/"Size":3/"Size":4/g';;
-      *) { echo "$request"; cat; } | ${docker} "$@";;
-    esac`;
-  const attempt = () =>
-    withProgram('b', 'docker', script, () => shop.shell('a', `! tsflannel spread ${TO_A} --yes 2>&1`));
-  await expectRollback(attempt, /only \d+ of \d+ bytes have arrived/);
+test('after a failed move, the former placement needs no --yes, and deletes the partial copy', async () => {
+  expect(await shop.remnants('a')).toContain('moving');
+  await shop.shell('a', 'tsflannel spread a=web b=db');
+  expect(await shop.remnants('a')).toBe('');
+});
+
+test('within a minute after the new host has vanished in the last pass, nothing of the move runs on the old host', async () => {
+  const { host: machine } = host('b').agent;
+  const cut = `nft add table inet cut '{ chain out { type filter hook output priority -500; tcp dport 22 drop; }; }'`;
+  const processes = (): Promise<string> =>
+    run([
+      'sh',
+      '-c',
+      `ps -o args= -p "$(ip netns pids ${machine.netns} | paste -sd,)" | grep -E 'dial-stdio|tsflannel-reader|timeout 40' || true`,
+    ]);
+  const output = await withLastPass(`${cut}; exec ${RSYNC}`)();
+  expect(output).toContain('"docker start shop-db-1" on b ends the downtime');
+  await shop.shell('b', 'docker start shop-db-1');
+  await becomes('the processes of the move', processes, '');
+  expect(
+    await shop.shell('b', 'docker ps -aq -f name=tsflannel-reader; docker images -q tsflannel-reader'),
+  ).toBe('');
+  await shop.shell('a', 'nft delete table inet cut');
 });
 
 test('plain spread starts nothing while a move is pending, and another placement gives the move up', async () => {
-  await withTar('kill -9 $PPID')();
+  await withLastPass('kill -9 $PPID')();
   expect(await shop.running()).toEqual([]);
   expect(await shop.refusal('a', 'a --yes')).toMatchObject({
     fix: expect.stringContaining(`tsflannel spread ${TO_A}`),
@@ -256,11 +260,13 @@ test('plain spread starts nothing while a move is pending, and another placement
 test('a second command is refused during a move, and a move back keeps the older data apart', async () => {
   const older = await listingOf(shop.directories('a'));
   const listing = await listingOf(await shop.paths('b'));
-  const second = `cd ${shop.directory('a')} && tsflannel spread ${TO_A} --yes >../second 2>&1 </dev/null`;
-  const output = await withProgram(
+  // rsync does not get the command's variables.
+  const withVariables = `xargs -0 sh -c 'exec env "$@" tsflannel spread ${TO_A} --yes' sh </proc/$PPID/environ`;
+  const second = `cd ${shop.directory('a')} && ${withVariables} >../second 2>&1`;
+  const output = await shop.withProgram(
     'a',
-    'tar',
-    `[ "$1" != --extract ] || (${second}); exec /usr/bin/tar "$@"`,
+    'unshare',
+    `[ -e ${shop.directory('a')}/../second ] || (${second}); exec ${RSYNC}`,
     () => shop.shell('a', `tsflannel spread ${TO_A} --yes 2>&1`),
   );
   expect(await shop.shell('a', 'cat ../second')).toContain('Another "tsflannel spread" is moving data');
@@ -269,6 +275,42 @@ test('a second command is refused during a move, and a move back keeps the older
   expect(output).toMatch(/Keeping the older data of the volume shop_data in the volume shop_data_before-\d/);
   expect(output).toContain('on b: tsflannel spread --leave');
   await run(['sh', '-c', 'test -d files.before-*'], { cwd: shop.directory('a') });
+});
+
+test('a move that 1.3.0 has left pending is given up, or completed with its copy or a new one', async () => {
+  await using released = await unpackReleasedBuild('1.3.0');
+  const attempt = (to: string, words: string): Promise<string> =>
+    shop.shell(
+      to,
+      `! ${process.execPath} ${released.executable} spread ${words} --yes 2>&1`,
+    );
+  const killedInCopy = (): Promise<string> =>
+    shop.withProgram('b', 'tar', '/usr/bin/tar "$@"; [ $1 != --extract ] || kill -9 $PPID', () =>
+      attempt('b', TO_B),
+    );
+  await shop.shell('b', 'tsflannel spread --leave');
+  await killedInCopy();
+  await shop.followAdvice((await shop.refusal('b', '--leave')).text);
+  await shop.shell('b', 'tsflannel spread --leave --yes');
+  expect(await shop.remnants('b')).toBe('');
+  expect(await shop.running()).toEqual(['a']);
+
+  await shop.addRow('a');
+  const listing = await listingOf(await shop.paths('a'));
+  await killedInCopy();
+  await shop.followAdvice(await shop.shell('b', `tsflannel spread ${TO_B} --yes`));
+  expect(await listingOf(await shop.paths('b'))).toEqual(listing);
+
+  // This attempt ends when the old container is gone, and a part of the data is in place.
+  await shop.addRow('b');
+  const script = `case "$*" in *'up --no-start'*) exit 1;; esac; exec ${shop.directory('a')}/../docker-client "$@"`;
+  await shop.shell('a', 'cp ../bin/docker ../docker-client');
+  await shop.withProgram('a', 'docker', script, () => attempt('a', TO_A));
+  expect(await shop.shell('a', `tsflannel spread ${TO_A} --yes 2>&1`)).not.toContain('Last pass');
+  expect(await shop.exec('a', 'db', 'cat /named/rows /anonymous/rows /directory/rows')).toBe(
+    `${shop.rows.join('\n')}\n`.repeat(3),
+  );
+  expect(await shop.shell('b', '! docker compose up --detach 2>&1')).toContain('already in use');
 });
 
 test('a missing external network is refused without downtime, and a copy that a third host has overtaken is not used', async () => {
@@ -286,9 +328,14 @@ test('a missing external network is refused without downtime, and a copy that a 
 
   // The move to b ends with a complete copy, because the old container cannot be removed.
   const { client: docker } = host('a').engine;
-  await withProgram('a', 'docker', `sed -u 's/^DELETE/PATCH/' | ${docker} "$@"`, async () => {
-    expect((await blog.refusal('b', 'b --data-from a --yes')).text).toContain('The move has not finished');
-  });
+  await shop.withProgram(
+    'a',
+    'docker',
+    `[ $1 = system ] || exec ${docker} "$@"; sed -u 's/^DELETE/PATCH/' | ${docker} "$@"`,
+    async () => {
+      expect((await blog.refusal('b', 'b --data-from a --yes')).text).toContain('The move has not finished');
+    },
+  );
   await blog.shell('c', 'tsflannel spread c --data-from a --yes && docker compose down');
   expect((await blog.refusal('b', 'b --data-from a --yes')).text).toContain('db is placed on c');
 });
@@ -331,6 +378,6 @@ test('services that share a volume move together, once their dependency spans ho
   const output = await wiki.shell('c', `tsflannel spread ${line} 2>&1`);
   expect(output).toContain('wiki-app-1 did not stop within its stop_grace_period');
   expect(await wiki.exec('c', 'proxy', 'cat /pages/one')).toBe('page\n');
-  await followAdvice(wiki, output);
+  await wiki.followAdvice(output);
   expect(await wiki.services('a')).toEqual(['cache']);
 });

@@ -213,13 +213,14 @@ describe.each([
     expect(await project.refusal('a', '--undo --yes')).toMatchObject(
       refused('cannot-spread', 'has not finished'),
     );
-    expect(await project.refusal('a', '--leave')).toMatchObject(refused('needs-yes', 'would be given up'));
+    const question = await project.refusal('a', '--leave');
+    expect(question).toMatchObject(refused('needs-yes', 'would be given up'));
 
     expect(await volumes()).not.toBe('moving_data\n');
     await project.shell('a', 'tsflannel spread --leave --yes');
     expect(await volumes()).toBe('moving_data\n');
     await expectLeft(project, 'a');
-    await project.shell('b', 'docker compose up -d');
+    await project.followAdvice(question.text);
     expect(await project.exec('b', 'db', 'cat /data/rows')).toBe('named\n');
   });
 

@@ -1,14 +1,18 @@
 /**
  * Kills `spread --data-from` after each of its steps, while it moves a database back and forth between Docker 28 and 20.10.
- * Then the user or a boot starts whatever can be started, and the command is repeated. Only in the long run.
+ * After two of three kills, one of the hosts also loses power, and with it all unsynced writes. Then the user or a boot
+ * starts whatever can be started, and the command is repeated. Only in the long run.
  */
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
+import type { Applications } from '../../src/api/applications.ts';
 import { CURRENT_COMPOSE } from '../support/docker/compose.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
 import { ENGINES } from '../support/docker/docker-engine.ts';
 import { listingOf, MovingStore } from '../support/docker/moving-store.ts';
 import { allowSsh } from '../support/docker/ssh-logins.ts';
+import { VolatileDisk } from '../support/docker/volatile-disk.ts';
+import { until } from '../support/eventually.ts';
 import type { Named } from '../support/lab/cluster.ts';
 import { useLab } from '../support/lab/use-lab.ts';
 import { repository } from '../support/repository.ts';
@@ -21,6 +25,7 @@ const [FIRST = 1, LAST = Number.POSITIVE_INFINITY] =
 
 let host: Named<GuideHost>;
 let shop: MovingStore;
+let disks: Readonly<Record<string, VolatileDisk>>;
 let [from, to] = ['a', 'b'];
 
 const placement = (): string => `tsflannel spread ${to}=web,db ${from}=web --yes`;
@@ -30,6 +35,11 @@ useLab(async (lab) => {
   host = await composeHosts(lab, ENGINES.at(-1), ROUTER, true);
   await allowSsh(host);
   shop = new MovingStore(host, CURRENT_COMPOSE);
+  disks = {
+    a: new VolatileDisk(host('a'), ENGINES.at(-1), shop.name),
+    b: new VolatileDisk(host('b'), ENGINES[0], shop.name),
+  };
+  for (const disk of Object.values(disks)) await disk.install();
   await shop.spread('a=web,db b=web');
   await shop.fill('a');
   // From the second move on, the new host has older data.
@@ -37,6 +47,14 @@ useLab(async (lab) => {
   await shop.shell('a', placement());
   [from, to] = [to, from];
 });
+
+async function cutPower(on: string): Promise<void> {
+  await disks[on]?.cutPower();
+  await until(`${to} sees the containers of ${from}`, async () => {
+    const { containers } = await host(to).agent.json<Applications>(['ps']);
+    return containers.some(({ node, stale }) => node.name === from && !stale);
+  });
+}
 
 /** Returns the step after which the command was killed; undefined if it has fewer steps. */
 async function moveUntil(step: number): Promise<string | undefined> {
@@ -56,11 +74,14 @@ test(`a move that is killed after any step loses nothing, and can be repeated, T
     let expected = await listingOf(oldPaths);
     let oldListing = expected;
     const olderData = await listingOf(shop.directories(to));
+    for (const disk of Object.values(disks)) await disk.flush();
 
     const killedAfter = await moveUntil(step);
     if (killedAfter === undefined) break;
     steps.push(killedAfter);
-    process.stdout.write(`step ${step}: ${killedAfter}\n`);
+    const powerless = [to, from][(step + SEED) % 3];
+    process.stdout.write(`step ${step}: ${killedAfter}; power cut: ${powerless ?? 'none'}\n`);
+    if (powerless !== undefined) await cutPower(powerless);
 
     // Half of the attempts find the old container started again, and the others resume.
     if ((step + SEED) % 2 === 0) await shop.boot(from);
@@ -92,7 +113,10 @@ test(`a move that is killed after any step loses nothing, and can be repeated, T
   if (FIRST > 1 || Number.isFinite(LAST)) return;
   for (const words of [
     '/stop',
-    'a part of a copy',
+    'first pass',
+    'last pass',
+    'docker commit',
+    'docker create',
     'DELETE',
     'move.json',
     'before-',

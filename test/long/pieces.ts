@@ -154,7 +154,8 @@ export const PIECES: readonly Piece[] = [
       'docker/spread-changes': ['docker/compose-guide', 'unit/cli/spread/'],
       'docker/spread-data': [
         'unit/cli/spread/',
-        'integration/cli/spread-extract',
+        'docker/spread-move',
+        'lab/kernel/mirror',
         'integration/cli/spread-ssh',
         'integration/cli/spread-steps',
       ],
@@ -163,6 +164,7 @@ export const PIECES: readonly Piece[] = [
       'docker/spread-postgres': [],
       'docker/spread-random': ['unit/cli/spread/'],
       'docker/spread-reservations': ['docker/compose-guide', 'unit/cli/spread/'],
+      'docker/spread-safety': ['docker/spread-move', 'unit/cli/spread/'],
     },
     needs: ['need_lab', 'need_docker', 'need_current_compose', 'need_debian_ssh', 'need_example_root'],
   },

@@ -25,6 +25,7 @@ import { HOST_SETTING_PROBLEMS } from './host-settings.ts';
 import { ISOLATION_PROBLEMS } from './isolation.ts';
 import { KERNEL_PROBLEMS } from './kernel.ts';
 import { KUBERNETES_PROBLEMS } from './kubernetes.ts';
+import { MOVE_PROBLEMS } from './moves.ts';
 import { PEER_PROBLEMS } from './peers.ts';
 import { POD_FIREWALL_PROBLEMS } from './pod-firewall.ts';
 import { PORT_PROBLEMS } from './ports.ts';
@@ -60,6 +61,7 @@ const DEFINITIONS = {
   ...ALLOW_FROM_PROBLEMS,
   ...ROUTE_PROBLEMS,
   ...SERVICE_PROBLEMS,
+  ...MOVE_PROBLEMS,
 };
 
 export type ProblemCode = keyof typeof DEFINITIONS;

@@ -140,7 +140,7 @@ export const DOCKER_PROBLEMS = {
     title: "Containers on docker0 are outside the host's subnet",
     severity: 'warning',
     check: 'D15',
-    explainedBy: ['bridge-on-foreign-subnet', 'service-data-split', 'placement-missed'],
+    explainedBy: ['bridge-on-foreign-subnet', 'service-data-split', 'placement-missed', 'service-moved-away'],
     examples: [
       {
         containers: ['web'] as readonly string[],
@@ -164,7 +164,7 @@ export const DOCKER_PROBLEMS = {
     title: "Containers are outside the host's subnet",
     severity: 'warning',
     check: 'D15',
-    explainedBy: ['bridge-on-foreign-subnet', 'service-data-split', 'placement-missed'],
+    explainedBy: ['bridge-on-foreign-subnet', 'service-data-split', 'placement-missed', 'service-moved-away'],
     isJudgedByAgent: true,
     examples: [
       {

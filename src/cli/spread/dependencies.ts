@@ -139,7 +139,7 @@ function exitObstacle(service: PlacedService, condition: Condition, exitCode: nu
 }
 
 /** Whether a service is evidently meant to keep running, so that the exit code 0 means that it was stopped. */
-function isServer({ restart, healthcheck, ports }: PlacedService): boolean {
+export function isServer({ restart, healthcheck, ports }: PlacedService): boolean {
   return (
     restart === 'always' || restart === 'unless-stopped' || healthcheck !== undefined || ports.length > 0
   );

@@ -5,6 +5,7 @@ import { resolve } from 'node:path';
 import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
 import { CONTAINER_HEALTHS, type Container } from '../../api/applications.ts';
+import { MOVED_LABEL } from '../../config/domain.ts';
 import { EXIT, messageOf, TsflannelError } from '../../lib/errors.ts';
 import {
   anyObject,
@@ -22,9 +23,11 @@ import {
 } from '../../lib/text/strict-json.ts';
 import { whyUnavailable } from '../../linux/tools.ts';
 import type { MountFacts } from '../../runtime/containers/data-mounts.ts';
+import { PLACEHOLDER_IMAGE, type Placeholder, parsePlaceholder } from '../../services/data/placeholder.ts';
 import type { Environment } from '../options.ts';
 import type { EvaluatedList } from './env-file.ts';
 import { type Port, type Project, parseProject } from './project.ts';
+import { runScript, type Shell, sessionOf } from './session.ts';
 
 const OUTPUT_BYTES_MAX: number = 64 << 20;
 const QUERY_TIMEOUT_MS = 120_000;
@@ -46,6 +49,9 @@ export interface ComposeContainer extends Pick<Container, 'name' | 'state' | 'he
   readonly envFiles: readonly string[];
   readonly createdAtMs: number;
   readonly hasRun: boolean;
+  readonly startedAt: string;
+  /** How often Docker has restarted it since it was last started by hand. */
+  readonly restarts: number;
   /** Whether Docker starts it at the next boot even if it is stopped. */
   readonly restartsAlways: boolean;
   readonly networks: readonly string[];
@@ -87,6 +93,7 @@ function portBindings(value: unknown): readonly Port[] {
 const inspection = openObject({
   Name: string,
   Created: string,
+  RestartCount: number,
   Config: openObject({ Labels: stringMap }),
   Mounts: nullable(array(mountPoint)),
   HostConfig: openObject({
@@ -97,6 +104,7 @@ const inspection = openObject({
   State: openObject({
     Status: string,
     ExitCode: number,
+    StartedAt: string,
     Health: optional(nullable(openObject({ Status: string }))),
   }),
   NetworkSettings: openObject({ Networks: optional(nullable(anyObject)) }),
@@ -107,8 +115,15 @@ export const parseVolume = openObject({
   Mountpoint: string,
   Options: nullable(stringMap),
 });
-const image = openObject({ Config: openObject({ Volumes: optional(nullable(anyObject)) }) });
-const engine = openObject({ DockerRootDir: string, SecurityOptions: nullable(array(string)) });
+const texts = optional(nullable(array(string)));
+const imageInspection = openObject({
+  Id: string,
+  Created: optional(nullable(string)),
+  RepoDigests: texts,
+  RootFS: openObject({ Layers: texts }),
+  Config: openObject({ Volumes: optional(nullable(anyObject)), Env: texts, Entrypoint: texts, Cmd: texts }),
+});
+const engine = openObject({ DockerRootDir: string, SecurityOptions: texts });
 
 /**
  * A dummy project that makes `docker compose config` print COMPOSE_FILE and COMPOSE_PATH_SEPARATOR, because Compose
@@ -123,6 +138,17 @@ const listProject = openObject({ 'x-list': openObject({ value: string, separator
 
 export type Volume = Parsed<typeof parseVolume>;
 
+export interface Image {
+  readonly id: string;
+  readonly createdAt: string;
+  /** Its names in registries, as `REPOSITORY@sha256:…`. */
+  readonly digests: readonly string[];
+  /** The paths that it declares as volumes. */
+  readonly volumes: readonly string[];
+  /** Its layers, and the settings that decide what runs. */
+  readonly content: readonly (readonly string[])[];
+}
+
 /**
  * This host's Docker and Compose. Unless a method says otherwise, it throws TsflannelError (exit 1) if its command
  * fails.
@@ -135,6 +161,10 @@ export class Docker {
     this.#environment = environment;
     this.#print = print;
   }
+
+  /** Runs a script with the same settings of `docker`. It does not throw. */
+  readonly shell: Shell = (script, signal) =>
+    runScript(sessionOf(spawn('sh', [], { env: this.#environment })), script, signal);
 
   /** Throws if Compose is missing or too old. A build without a version number passes. */
   async requireCompose(): Promise<void> {
@@ -193,6 +223,24 @@ export class Docker {
     return this.#lines(['ps', '--all', '--format={{.Names}}', ...filters.map((each) => `--filter=${each}`)]);
   }
 
+  /** The containers that moves have left in place of a project's containers. */
+  async placeholders(project: string): Promise<readonly Placeholder[]> {
+    const format = `--format={{.Names}} {{.Label "${MOVED_LABEL}"}}`;
+    const lines = await this.#lines(['ps', '--all', `--filter=label=${MOVED_LABEL}`, format]);
+    const placeholders = lines.flatMap((line) => {
+      const [name = '', label] = line.split(' ');
+      return parsePlaceholder(name, label) ?? [];
+    });
+    return placeholders.filter((each) => each.project === project);
+  }
+
+  /** Removes a project's placeholders, and their image unless another project has one. */
+  async removePlaceholders(project: string): Promise<void> {
+    const placeholders = await this.placeholders(project);
+    for (const { name } of placeholders) await this.removeContainer(name);
+    if (placeholders.length > 0) await this.#query(['image', 'rm', PLACEHOLDER_IMAGE]).catch(() => undefined);
+  }
+
   /** Stops containers. It has no time limit, because each has its own `stop_grace_period`. */
   async stopContainers(names: readonly string[]): Promise<void> {
     await this.#query(['container', 'stop', '--', ...names], {}, undefined, 0);
@@ -242,10 +290,23 @@ export class Docker {
     return this.#document(['info', '--format={{json .}}'], engine);
   }
 
+  /** Describes an image; null if this host lacks it. */
+  async image(name: string): Promise<Image | null> {
+    const [found] = await this.#document(['image', 'inspect', '--', name], array(parseImage)).catch(() => []);
+    return found ?? null;
+  }
+
   /** The paths that an image declares as volumes; null if this host lacks the image. */
   async imageVolumes(name: string): Promise<readonly string[] | null> {
-    const [found] = await this.#document(['image', 'inspect', '--', name], array(image)).catch(() => []);
-    return found === undefined ? null : Object.keys(found.Config.Volumes ?? {});
+    return (await this.image(name))?.volumes ?? null;
+  }
+
+  /** Pulls an image by its digest, and names it. It has no time limit. */
+  async pullAs(digest: string, name: string, platform: string | undefined): Promise<void> {
+    this.#print(`Pulling ${digest} as ${name}`);
+    const options = platform === undefined ? [] : [`--platform=${platform}`];
+    await this.#query(['image', 'pull', '--quiet', ...options, '--', digest], {}, undefined, 0);
+    await this.#query(['image', 'tag', '--', digest, name]);
   }
 
   /** Runs a command of Compose and prints its output. It has no time limit, because it may pull or build. */
@@ -318,6 +379,23 @@ function mountsIn({ Mounts, HostConfig }: Parsed<typeof inspection>): readonly C
   });
 }
 
+/** Parses an entry of `docker image inspect`. Throws DecodeError. */
+export function parseImage(value: unknown): Image {
+  const { Id, Created, RepoDigests, RootFS, Config } = imageInspection(value);
+  return {
+    id: Id,
+    createdAt: Created ?? '',
+    digests: RepoDigests ?? [],
+    volumes: Object.keys(Config.Volumes ?? {}),
+    content: [RootFS.Layers, Config.Env, Config.Entrypoint, Config.Cmd].map((list) => list ?? []),
+  };
+}
+
+/** Whether a Docker with these `SecurityOptions` gives its containers' users other ids on the host. */
+export function remapsUsers(options: readonly string[] | null | undefined): boolean {
+  return options?.some((option) => /^name=(userns|rootless)/.test(option)) ?? false;
+}
+
 /** Parses an entry of `docker inspect`. Throws DecodeError. */
 export function parseContainer(value: unknown): ComposeContainer {
   const inspected = inspection(value);
@@ -336,6 +414,8 @@ export function parseContainer(value: unknown): ComposeContainer {
       .filter((file) => file !== ''),
     createdAtMs: Date.parse(Created),
     hasRun: status !== 'created',
+    startedAt: State.StartedAt,
+    restarts: inspected.RestartCount,
     restartsAlways: HostConfig.RestartPolicy?.Name === 'always',
     mounts: mountsIn(inspected),
     ports: HostConfig.PortBindings ?? [],

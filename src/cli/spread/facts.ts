@@ -1,5 +1,6 @@
 /** Everything that `spread` knows when it plans. survey.ts collects it, and plan.ts evaluates it. */
 import type { Answer } from '../../api/protocol.ts';
+import type { Placeholder } from '../../services/data/placeholder.ts';
 import type { PlacementRecord } from '../../services/data/placement-record.ts';
 import type { ComposeContainer } from './docker.ts';
 import type { OverrideInput } from './override.ts';
@@ -10,6 +11,8 @@ export interface Facts extends OverrideInput, FileUse {
    * from ever starting (see reservations.ts).
    */
   readonly leftovers: readonly string[];
+  /** The containers that moves have left here in place of those of the moved services. */
+  readonly placeholders: readonly Placeholder[];
   /** The project's other containers on this host. */
   readonly containers: readonly ComposeContainer[];
   /** The text of the existing Compose override file that `spread` has generated; empty if there is none. */

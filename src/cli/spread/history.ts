@@ -1,6 +1,7 @@
 /** Builds placement.json, in which one `spread` stores its decisions for the next, and looks up services in it. Pure. */
 
 import {
+  isAnonymousSource,
   isPlacedHere,
   type PlacementRecord,
   type RecordedService,
@@ -10,7 +11,7 @@ import { readOverride } from './override.ts';
 import type { PlacedService } from './placement.ts';
 import { keysOf } from './project.ts';
 import { plannedPorts } from './published-ports.ts';
-import { allMounts, dataMounts, hasData, type Layout } from './storage.ts';
+import { allMounts, dataMounts, hasData, type Layout, type Mount } from './storage.ts';
 
 export interface StoredOverride {
   readonly text: string;
@@ -37,6 +38,7 @@ export function recordOf(facts: Facts, writtenAtMs: number): PlacementRecord {
   const configuration = allMounts(facts).filter(
     ({ holds, isWritable }) => holds === 'configuration' && isWritable,
   );
+  const leftBehind = [...new Set(mountsLeftBehind(facts).map(({ source }) => source))];
   const knownHosts = new Set([
     ...(earlier?.hosts ?? []),
     ...(earlier?.droppedHosts ?? []),
@@ -51,6 +53,7 @@ export function recordOf(facts: Facts, writtenAtMs: number): PlacementRecord {
     files: ownFiles,
     services,
     copies: copiesOf(facts, services),
+    ...(leftBehind.length > 0 && { leftBehind }),
     configuration: [...new Set(configuration.map(({ source }) => source))],
     remoteImageData: facts.remoteImageData,
   };
@@ -121,6 +124,22 @@ export function placedElsewhere(facts: Facts, service: PlacedService): readonly 
   const former = formerService(facts, service);
   if (facts.earlier === null || former === undefined) return [];
   return isPlacedHere(facts.earlier, former) ? [] : former.hosts;
+}
+
+/** The named volumes and paths of the services that have moved away from this host. What they hold here is outdated. */
+export function mountsLeftBehind(facts: Facts): readonly Mount[] {
+  const { placement, earlier, placeholders } = facts;
+  return placement.services
+    .filter(({ isEnabled, isLocal }) => isEnabled && !isLocal)
+    .flatMap((service) => {
+      const former = formerService(facts, service);
+      const wasHere =
+        placeholders.some((each) => each.service === service.key) ||
+        (earlier !== null && former !== undefined && isPlacedHere(earlier, former));
+      return dataMounts(facts, service).filter(
+        ({ source }) => !isAnonymousSource(source) && (wasHere || earlier?.leftBehind?.includes(source)),
+      );
+    });
 }
 
 /** Whether this service was added to the Compose file, or renamed, since the last `spread` and the last `up`. */

@@ -49,13 +49,16 @@ export function moveNotices(facts: Facts): readonly string[] {
 
 /**
  * The hosts on which a local service was placed before, according to this host's stored placement, or else to the
- * placements that the other hosts have stored.
+ * placeholder of a move and the placements that the other hosts have stored.
  */
 export function formerHosts(facts: Facts, service: PlacedService): readonly string[] {
   const recorded = placedElsewhere(facts, service);
   if (recorded.length > 0) return recorded;
   const claiming = facts.claims.filter((claim) => claim.service === service.key).map(({ host }) => host);
-  return claiming.filter((host) => !facts.earlier?.droppedHosts.includes(host));
+  const movedTo = facts.placeholders.filter((each) => each.service === service.key).map(({ host }) => host);
+  return [
+    ...new Set([...movedTo, ...claiming.filter((host) => !facts.earlier?.droppedHosts.includes(host))]),
+  ];
 }
 
 /** The sources of data that a service would use as they are, because no move fills them. */
@@ -96,6 +99,7 @@ function destinationRisks(facts: Facts, service: PlacedService): readonly string
 function mayBeOutdated(facts: Facts, service: PlacedService, source: string): boolean {
   const { earlier, storage, isOverrideListed } = facts;
   if (hasContainer(facts, service)) return true;
+  if (facts.placeholders.some((each) => each.service === service.key)) return true;
   if (earlier === null) return facts.hasLeftProject;
   const mayHaveRunHere = !isOverrideListed || placedElsewhere(facts, service).length === 0;
   const identity = storage.sources.get(source)?.identity ?? '';

@@ -78,8 +78,12 @@ export function clusterNetworks(placement: Placement, cluster: ClusterView): Rea
   return names;
 }
 
-export function creationCommand({ name, internal }: Replacement): string {
-  return `tsflannel network create ${name}${internal ? ' --internal' : ''}`;
+export function creationWords({ name, internal }: Replacement): readonly string[] {
+  return ['tsflannel', 'network', 'create', name, ...(internal ? ['--internal'] : [])];
+}
+
+export function creationCommand(replacement: Replacement): string {
+  return creationWords(replacement).join(' ');
 }
 
 /**

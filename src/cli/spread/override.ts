@@ -4,6 +4,7 @@ import { dnsAddressOf, SERVICE_LABEL, SPREAD_LABEL } from '../../config/domain.t
 import { parseLabels } from '../../services/catalog/local/labels.ts';
 import { namesOf, remoteLinks } from './colocation.ts';
 import { clusterNetworks, namedNetwork, type Replacement, replacementsOf, usersOf } from './networks.ts';
+import type { OutdatedMount } from './outdated-mounts.ts';
 import { type PlacedService, type Placement, spansHosts } from './placement.ts';
 import { imageOf, keysOf, type Network } from './project.ts';
 import { networksToReserve, type ReservationInput } from './reservations.ts';
@@ -45,7 +46,7 @@ function hostLine({ thisHost }: Placement): string {
   return `# For ${thisHost} only. Do not edit or commit this file; run the command again after a change.`;
 }
 
-export function renderOverride(input: OverrideInput): string {
+export function renderOverride(input: OverrideInput, outdated: readonly OutdatedMount[]): string {
   const { placement, cluster, words } = input;
   const replacements = replacementsOf(placement, cluster);
   const replaced = replacements.map(({ original }) => original);
@@ -58,6 +59,7 @@ export function renderOverride(input: OverrideInput): string {
       ...(service.isLocal ? labelLines(input, replaced, reserved, service) : remoteLines(placement, service)),
       // Remote services get DNS and network settings too, because `compose run` starts their containers here.
       ...dnsLines(input, replacements, service),
+      ...block('volumes', outdated.filter((mount) => mount.service === service).map(failingMount)),
       ...block('networks', attachmentLines(placement, [...replaced, ...vacated], service)),
     ]),
   );
@@ -114,6 +116,12 @@ function unneededVolumes({ placement, storage }: OverrideInput): Placement['volu
     ({ name, external }) => external && storage.sources.get(name)?.driver === undefined,
   );
   return missing.filter(({ key }) => !used.some(({ source }) => source === key));
+}
+
+/** Replaces a mount by one of a path that does not exist. Docker's error then shows that path. */
+function failingMount({ target, host }: OutdatedMount): string {
+  const source = quote(`/tsflannel/the-data-has-moved-to/${host}`);
+  return `- { type: bind, source: ${source}, target: ${quote(target.split('$').join('$$'))}, bind: { create_host_path: false } }`;
 }
 
 function remoteLines(placement: Placement, service: PlacedService): readonly string[] {

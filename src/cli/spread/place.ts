@@ -3,14 +3,15 @@
  * plan, so the hosts exchange nothing but what `ps` and `network ls` show.
  */
 import { listItems } from '../../config/user-input.ts';
+import { readPendingMove } from '../../services/data/move-record.ts';
 import type { Context } from '../context.ts';
 import { DEFAULT_WAIT_MS, type OptionSpec, switchOption } from '../options.ts';
 import { Docker } from './docker.ts';
 import { readProjectFiles } from './files.ts';
 import { lockProject } from './move/lock.ts';
 import { planDespite } from './move/pending.ts';
-import { readPendingMove } from './move/record.ts';
 import { discardMove } from './move/staging.ts';
+import { recreationRisks } from './own-files.ts';
 import { assignmentText, parseAssignments } from './placement.ts';
 import {
   confirmRisks,
@@ -36,12 +37,17 @@ const CONTAINER_ADDRESSES: OptionSpec<readonly string[]> = {
   expected: 'a list of services',
   parse: listItems,
 };
+/** A name or an IPv6 address, or a URI. `ssh` would take the port of `HOST:PORT` for a part of the name. */
+const SSH_DESTINATIONS: readonly RegExp[] = [
+  /^(\w[\w.@-]{0,254}@)?(\w[\w.%-]{0,254}|[\w.]{0,4}:[\w.]{0,4}:[\w.:%-]{0,60})$/,
+  /^ssh:\/\/(\w[\w.%-]{0,254}@)?(\w[\w.-]{0,254}|\[[\w.:%-]{2,64}\])(:\d{1,5})?$/,
+];
 const DATA_FROM: OptionSpec<string> = {
   name: 'data-from',
   hint: '[USER@]HOST',
   help: 'move the services that arrive here, with their data, from this host over SSH',
-  expected: 'a destination of SSH, such as root@host-a',
-  parse: (text) => (/^(\w[\w.@-]{0,254}@)?[\w:][\w.:%-]{0,254}$/.test(text) ? text : undefined),
+  expected: 'a destination of SSH, such as root@host-a, or ssh://USER@HOST:PORT for another port',
+  parse: (text) => (SSH_DESTINATIONS.some((pattern) => pattern.test(text)) ? text : undefined),
 };
 
 /** The options that only apply to a placement. */
@@ -72,6 +78,7 @@ async function placeWithoutData(run: Spread): Promise<void> {
   const pending = await readPendingMove(files.placements, project);
   await using _lock = pending === null || run.isDryRun ? null : await lockProject(files.directory);
   let plan = planDespite(pending, facts);
+  plan = { ...plan, risks: [...plan.risks, ...(await recreationRisks(docker, plan, files))] };
   for (const notice of plan.notices) output.remark(notice);
   if (run.isDryRun) return output.report(dryRunReport(plan, files));
   await confirmRisks(context, plan.risks);

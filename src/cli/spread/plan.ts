@@ -7,6 +7,7 @@ import type { Facts } from './facts.ts';
 import { moveNotices, moveRisks } from './moves.ts';
 import { networkConflicts, networkNotices, type Replacement, replacementsOf } from './networks.ts';
 import { orphanConflicts, orphanNotices, orphanRisks } from './orphans.ts';
+import { outdatedMounts, outdatedNotices } from './outdated-mounts.ts';
 import { addressNotices, OVERRIDE_FILE, readOverride, renderOverride } from './override.ts';
 import {
   type Conflict,
@@ -45,9 +46,11 @@ export function planSpread(facts: Facts): Plan {
   ]);
   const replacements = replacementsOf(placement, cluster);
   const existing = facts.containers.map(({ service }) => service);
+  const outdated = outdatedMounts(facts);
   const notices = new Set([
     ...fileNotices(facts),
     ...moveNotices(facts),
+    ...outdatedNotices(outdated),
     ...storageNotices(facts, existing, facts.incoming?.sources),
     ...replacements.flatMap((replacement) => networkNotices(placement, replacement)),
     ...addressNotices(facts),
@@ -61,7 +64,7 @@ export function planSpread(facts: Facts): Plan {
     ...facts,
     replacements,
     reservations: networksToReserve(facts).map(({ name }) => name),
-    override: renderOverride(facts),
+    override: renderOverride(facts, outdated),
     risks: risksOf(facts),
     notices: [...notices],
   };

@@ -35,20 +35,35 @@ function keyed<T>(parse: Parser<T>): Parser<readonly (T & { readonly key: string
   return (value) => fieldsOf(value ?? {}).map(([key, item]) => ({ ...parse(item ?? {}), key }));
 }
 
-/** Parses a path, in which Compose prints each dollar sign twice. */
+/** Parses a path or a command's word, in which Compose prints each dollar sign twice. */
 const path: Parser<string> = (value) => string(value).split('$$').join('$');
+
+/** Parses a map of variables into a list of `KEY=VALUE`, without those that have no value. */
+const variables: Parser<readonly string[]> = (value) =>
+  fieldsOf(value ?? {}).flatMap(([key, text]) => (text === null ? [] : `${key}=${path(text)}`));
 
 /** An entry of a service's `secrets` or `configs`. */
 const fileReference = section({ source: string, target: optional(path) });
 
 const service = section({
   image: optional(string),
+  platform: optional(string),
+  pull_policy: optional(string),
   build: optional(section({ additional_contexts: optional(stringMap) })),
   container_name: optional(string),
   hostname: optional(string),
   labels: optional(stringMap),
   restart: optional(string),
   healthcheck: optional(anyObject),
+  pre_stop: listOf(
+    section({
+      command: listOf(path),
+      user: optional(string),
+      privileged: optional(boolean),
+      working_dir: optional(path),
+      environment: variables,
+    }),
+  ),
   scale: optional(number),
   deploy: optional(section({ replicas: optional(nullable(number)) })),
   depends_on: keyed(

@@ -84,6 +84,7 @@ export async function reserveAndStart(run: Spread, plan: Plan): Promise<void> {
     await docker.removeContainer(name);
     remark(`Removed ${name}, which Compose created without ${OVERRIDE_FILE} and which has never run.`);
   }
+  if (plan.placeholders.length > 0) await docker.removePlaceholders(plan.placement.name);
   // Reserves the unused network names before the start, which may fail or be interrupted.
   let warnings = await updateReservations(docker, plan);
   try {

@@ -67,6 +67,7 @@ export async function survey(spread: Spread, files: ProjectFiles): Promise<Facts
     storage,
     remoteImageData: await readRemoteImageData(images, placement, storage, record),
     leftovers,
+    placeholders: await docker.placeholders(placement.name),
     containers: local,
     earlier,
     earlierOverride: override.text,

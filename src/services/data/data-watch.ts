@@ -65,6 +65,7 @@ export class DataWatch implements Feature {
     return [
       ...splitDataProblems(this.#catalog, this.#local, (host) => this.#digestsOn(host), unplaced),
       ...missedPlacementProblems(unplaced),
+      ...this.#reader.moveProblems(this.#local),
     ];
   }
 

@@ -4,6 +4,7 @@
  * hang.
  */
 import { join } from 'node:path';
+import type { Problem } from '../../api/status.ts';
 import { deadline, untilAborted } from '../../lib/async/deadline.ts';
 import type { Parser } from '../../lib/text/strict-json.ts';
 import {
@@ -23,7 +24,9 @@ import { composeOf, projectLabel } from '../catalog/local/compose.ts';
 import { parseLabels } from '../catalog/local/labels.ts';
 import { type MisplacedContainer, originalOf, type SpreadProject } from './misplaced.ts';
 import { type UnplacedContainer, unplacedContainers } from './missed-placement.ts';
+import type { PendingMove } from './move-record.ts';
 import { isPlacedHere, type PlacementRecord, readRecords } from './placement-record.ts';
+import { moveProblems, readPendingMoves } from './unfinished-moves.ts';
 
 const REQUEST_TIMEOUT_MS = 5_000;
 
@@ -31,9 +34,11 @@ export interface LocalData {
   readonly projects: readonly SpreadProject[];
   /** By container id, the mounts that look like data, but are shared storage or configuration. */
   readonly exempt: ReadonlyMap<string, readonly string[]>;
+  /** The pending moves to this host, by project. */
+  readonly moves: ReadonlyMap<string, PendingMove>;
 }
 
-export const NO_LOCAL_DATA: LocalData = { projects: [], exempt: new Map() };
+export const NO_LOCAL_DATA: LocalData = { projects: [], exempt: new Map(), moves: new Map() };
 
 type Engine = Pick<EngineWatcher, 'containers' | 'state' | 'client'>;
 
@@ -71,7 +76,11 @@ export class LocalDataReader {
       const mounts = await this.#exemptMounts(container, record?.configuration ?? [], signal);
       if (mounts.length > 0) exempt.set(container.id, mounts);
     }
-    return { projects, exempt };
+    return { projects, exempt, moves: await readPendingMoves(this.#root) };
+  }
+
+  moveProblems({ moves }: LocalData): readonly Problem[] {
+    return moveProblems(moves, this.#engine.containers);
   }
 
   /**

@@ -48,6 +48,8 @@ const placementRecord = openObject({
   services: array(recordedService),
   /** The volumes and paths that had data on this host while their services were placed elsewhere. */
   copies: array(openObject({ source: string, identity: string })),
+  /** The volumes and paths that a service has used on this host before it moved away. */
+  leftBehind: optional(array(string)),
   /** The mounted paths whose content has shown that they are configuration. */
   configuration: array(string),
   /** The services of other hosts whose image was seen to declare a volume for data. */

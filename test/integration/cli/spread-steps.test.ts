@@ -4,14 +4,14 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import type { Mover, Source } from '../../../src/cli/spread/move/check.ts';
 import type { Journal } from '../../../src/cli/spread/move/journal.ts';
-import type { Part } from '../../../src/cli/spread/move/record.ts';
 import { discardStaging, findCopy, identityOf } from '../../../src/cli/spread/move/staging.ts';
-import { removeOldContainers, stopAndCopy } from '../../../src/cli/spread/move/take-over.ts';
+import { copyAndStop, removeOldContainers } from '../../../src/cli/spread/move/take-over.ts';
+import type { Part } from '../../../src/services/data/move-record.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
 
 const DB = { service: 'db', id: 'db', name: 'shop-db-1', startedAt: 'noon', wasRunning: true };
 const JOURNAL = {
-  plan: { placement: { name: 'shop' } },
+  plan: { placement: { name: 'shop', services: [] } },
   move: { host: 'a', containers: [DB], parts: [] },
   update: async () => undefined,
   cancel: async () => undefined,
@@ -51,7 +51,11 @@ test.each([
   ['is still off', () => Promise.reject(new Error('Cannot reach Docker')), 'Cannot reach Docker'],
   ['has booted with the container', async () => [DB], 'shop-db-1 has returned on a'],
 ])('a move stops if the old host has lost power before its flush, and %s', async (_, containers, text) => {
-  const run = moverWith({ remove: async () => undefined, flush: async () => undefined, containers });
+  const run = moverWith({
+    remove: async () => undefined,
+    leavePlaceholders: async () => undefined,
+    containers,
+  });
   await expect(removeOldContainers(run, JOURNAL, { host: 'a' } as Source, [DB])).rejects.toThrow(text);
 });
 
@@ -65,6 +69,8 @@ test('a second SIGHUP does not end the command before the old container runs aga
   const start = async (): Promise<void> => {
     listeners = process.listenerCount('SIGHUP') - others;
   };
-  await expect(stopAndCopy(moverWith({ stop, start }), JOURNAL)).rejects.toThrow('runs on a again');
+  const done = async (): Promise<void> => undefined;
+  const oldHost = { stop, start, container: async () => DB, closeOrigins: done, discardFiles: done };
+  await expect(copyAndStop(moverWith(oldHost), JOURNAL, [])).rejects.toThrow('runs on a again');
   expect(listeners).toBe(1);
 });

@@ -23,7 +23,7 @@ export interface GuideHost {
   readonly agent: Agent;
   readonly engine: Engine;
   /** Runs a line of the shell, in which `docker`, `docker compose` and `tsflannel` act on this host. TEST_COMPOSE selects another Compose. */
-  readonly shell: (line: string) => Promise<string>;
+  readonly shell: (line: string, timeoutMs?: number) => Promise<string>;
 }
 
 /** `spread` keeps a host's placements in /var/lib, where its agent reads them. */
@@ -142,7 +142,7 @@ async function withEngine(agent: Agent, which: DebianEngine | undefined, cwd: st
   writeFileSync(join(bin, 'docker'), `#!/bin/sh\n${client}\n`, { mode: 0o755 });
   symlinkSync(executable(), join(bin, 'tsflannel'));
   const env = { ...agent.env, DOCKER_HOST: engine.socket, PATH: `${bin}:${pathIn(netns)}` };
-  const shell = (line: string): Promise<string> =>
-    agent.host.run(withOwnVarLib(directory, ['sh', '-c', line]), { env, cwd, timeoutMs: LINE_TIMEOUT_MS });
+  const shell = (line: string, timeoutMs = LINE_TIMEOUT_MS): Promise<string> =>
+    agent.host.run(withOwnVarLib(directory, ['sh', '-c', line]), { env, cwd, timeoutMs });
   return { agent, engine, shell };
 }

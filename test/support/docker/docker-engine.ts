@@ -228,7 +228,9 @@ async function importBusybox(docker: Engine['docker'], directory: string): Promi
   copyFileSync(busybox, join(bin, 'busybox'));
   for (const applet of APPLETS) symlinkSync('busybox', join(bin, applet));
   const tar = join(directory, 'busybox.tar');
-  await run(['tar', '--create', '--owner=0', '--group=0', '--file', tar, 'bin'], { cwd: join(bin, '..') });
+  // All hosts get the same layer, as from a registry.
+  const reproducible = ['--owner=0', '--group=0', '--mtime=@0', '--sort=name'];
+  await run(['tar', '--create', ...reproducible, '--file', tar, 'bin'], { cwd: join(bin, '..') });
   await docker(['import', '--change', 'CMD ["sh"]', tar, 'busybox']);
 }
 

@@ -1,7 +1,7 @@
 /**
  * Preloaded into `tsflannel`, this kills the process right after the step whose number is in KILL_AT_STEP, and prints
  * that step. A step is anything that changes a host: a rename, a request that is no query, a removal or creation by
- * `docker`, and the first bytes of a copy.
+ * `docker`, a script on the old host that creates something, and a part of the first and the last pass.
  */
 import type childProcess from 'node:child_process';
 import { subscribe } from 'node:diagnostics_channel';
@@ -11,6 +11,8 @@ import type { ClientRequest } from 'node:http';
 import { syncBuiltinESMExports } from 'node:module';
 
 let left = Number(process.env['KILL_AT_STEP']);
+/** The pass whose start is still to become a step. The others are none, because their number varies. */
+let nextPass: string | null = 'first';
 
 function step(name: string): void {
   if (--left !== 0) return;
@@ -26,6 +28,7 @@ promises.rename = async (from, to) => {
 
 subscribe('http.client.response.finish', (message) => {
   const { method, path } = (message as { readonly request: ClientRequest }).request;
+  if (path.endsWith('/stop')) nextPass = 'last';
   if (/^(POST|DELETE)/.test(method) && path.includes('/containers/')) step(`${method} ${path}`);
 });
 
@@ -34,20 +37,30 @@ subscribe('child_process', (message) => {
   // The message comes before the child has its arguments and streams.
   process.nextTick(() => {
     const line = child.spawnargs.join(' ');
-    if (line.startsWith('tar --extract')) stepAtFirstWrite(child);
+    if (line.includes('--rsh=')) stepInPass(child);
+    if (line.startsWith('ssh ')) stepAfterScript(child);
     if (/^docker (volume (rm|create.* -- shop_data$)|compose up --no-start)/.test(line))
       child.once('exit', () => step(line));
   });
 });
 
-function stepAtFirstWrite({ stdin }: childProcess.ChildProcess): void {
+/** The receiver prints its progress once it has begun to write a file. */
+function stepInPass(receiver: childProcess.ChildProcess): void {
+  const name = nextPass;
+  nextPass = null;
+  if (name !== null) receiver.stdout?.once('data', () => step(`a part of the ${name} pass`));
+}
+
+function stepAfterScript(ssh: childProcess.ChildProcess): void {
+  const { stdin } = ssh;
   if (stdin === null) return;
-  const { write } = stdin;
-  stdin.write = (chunk: Buffer) => {
-    stdin.write = write;
-    const hasRoom = stdin.write(chunk);
-    step('a part of a copy');
-    return hasRoom;
+  const end = stdin.end.bind(stdin);
+  stdin.end = (script?: unknown) => {
+    end(script);
+    // The commit runs beside the last pass, so only its start has a fixed place among the steps.
+    if (String(script).includes('docker commit')) step('docker commit');
+    if (String(script).includes('--label=')) ssh.once('exit', () => step('docker create'));
+    return stdin;
   };
 }
 

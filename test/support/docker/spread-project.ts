@@ -48,8 +48,8 @@ export class SpreadProject {
     return join(this.#host(on).agent.host.directory, this.name);
   }
 
-  shell(on: string, line: string): Promise<string> {
-    return this.#host(on).shell(`export TEST_COMPOSE=${this.#compose}; cd ${this.name}; ${line}`);
+  shell(on: string, line: string, timeoutMs?: number): Promise<string> {
+    return this.#host(on).shell(`export TEST_COMPOSE=${this.#compose}; cd ${this.name}; ${line}`, timeoutMs);
   }
 
   /** Runs `spread` on all hosts of its arguments at once, and resolves with all that they print. */
@@ -77,6 +77,13 @@ export class SpreadProject {
 
   exec(on: string, service: string, script: string): Promise<string> {
     return this.#host(on).engine.docker(['exec', `${this.name}-${service}-1`, 'sh', '-c', script]);
+  }
+
+  /** Runs the commands that a move has printed for the hosts. */
+  async followAdvice(output: string): Promise<void> {
+    const steps = [...output.matchAll(/^ +on (\w): (.*)/gm)];
+    if (steps.length === 0) throw new Error(`There is no advice in:\n${output}`);
+    for (const [, on = '', line = ''] of steps) await this.shell(on, line);
   }
 
   async down(hosts: readonly string[]): Promise<void> {

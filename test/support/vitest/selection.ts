@@ -18,6 +18,7 @@ const DEFAULT: Selection = {
     'integration/',
     'released/log',
     'released/stored/files',
+    'released/stored/pending-move',
     'released/surface',
     'sim/paths',
     'sim/raft',
@@ -40,6 +41,7 @@ const DEFAULT: Selection = {
     'lab/upgrade/upgrade',
     'docker/forwarding-and-egress',
     'docker/real-engine',
+    'docker/spread-move',
   ],
   exclude: [
     'integration/agent/extras/failing-extras',

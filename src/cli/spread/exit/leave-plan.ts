@@ -1,10 +1,10 @@
 /** Decides what `spread --leave` removes, keeps and reserves on this host. Pure. */
 import { shortList } from '../../../lib/errors.ts';
 import { isAnonymousVolume } from '../../../runtime/containers/data-mounts.ts';
+import type { PendingMove } from '../../../services/data/move-record.ts';
 import type { ComposeContainer } from '../docker.ts';
 import type { Facts } from '../facts.ts';
-import { abandonmentRisk, isSettled } from '../move/pending.ts';
-import type { PendingMove } from '../move/record.ts';
+import { abandonmentRisk, isUnfinished } from '../move/pending.ts';
 import { writtenMounts } from '../orphans.ts';
 import { enabledServices, rejectConflicts } from '../placement.ts';
 import { reservableNetworks, whyUnprotected } from '../reservations.ts';
@@ -61,7 +61,10 @@ export function planLeave(
       mounts.filter(isAnonymousVolume).map(({ source: name, target }) => ({ name, container, target })),
     ),
     reservations: reservableNetworks(facts).map(({ name }) => name),
-    risks: [...(move === null || isSettled(move, facts) ? [] : [abandonmentRisk(move)]), ...dataRisks(facts)],
+    risks: [
+      ...(move !== null && isUnfinished(move, facts) ? [abandonmentRisk(move, facts)] : []),
+      ...dataRisks(facts),
+    ],
     notices: unprotectedNotices(facts),
   };
 }

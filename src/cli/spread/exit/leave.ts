@@ -8,9 +8,11 @@ import type { Context } from '../../context.ts';
 import type { Docker } from '../docker.ts';
 import { disableCompose, overridePath, removePlacement } from '../files.ts';
 import { discardMove } from '../move/staging.ts';
+import { largeContainers, lossRisks } from '../own-files.ts';
 import { updateReservations } from '../reserve.ts';
 import { POLL_MS } from '../start.ts';
 import { confirmRisks } from '../steps.ts';
+import { runStopHooks } from '../stop-hooks.ts';
 import { sourceText } from '../storage.ts';
 import { type LeavePlan, planLeave } from './leave-plan.ts';
 import { dryRunReport } from './report.ts';
@@ -28,11 +30,13 @@ export async function leaveProject(context: Context): Promise<void> {
   const { docker, thisHost } = run;
   const { placement, dockerNetworks } = facts;
   const project = placement.name;
-  const plan = planLeave(facts, await docker.containers(`project=${project}`, 'True'), move);
+  const planned = planLeave(facts, await docker.containers(`project=${project}`, 'True'), move);
+  const losses = await lossRisks(docker.shell, await largeContainers(docker.shell, planned.containers));
+  const plan = { ...planned, risks: [...planned.risks, ...losses] };
   const changed =
     hasPlacement ||
     files.listedOverride !== overridePath(files, project) ||
-    plan.containers.length > 0 ||
+    plan.containers.length + facts.placeholders.length > 0 ||
     plan.reservations.some((name) => !facts.hasLeftProject || !dockerNetworks.includes(name));
   const document = { project, host: thisHost, changed, ...plan };
 
@@ -40,6 +44,9 @@ export async function leaveProject(context: Context): Promise<void> {
   if (run.isDryRun) return output.report(dryRunReport(document, [...stepsOf(plan), ...keptLines(plan)]));
   await confirmRisks(context, plan.risks);
 
+  for (const service of placement.services)
+    for (const { name, service: key, state } of facts.containers)
+      if (key === service.key && state === 'running') await runStopHooks(docker.shell, service, name);
   await disableCompose(files, project);
   if (plan.containers.length > 0) {
     // List the anonymous volumes first: once a container is gone, nothing shows what they were for.
@@ -49,6 +56,7 @@ export async function leaveProject(context: Context): Promise<void> {
   const { reservations } = plan;
   for (const warning of await updateReservations(docker, { placement, reservations }, RESERVATION_ADVICE))
     output.remark(warning);
+  await docker.removePlaceholders(project);
   if (move !== null) await discardMove(docker, files.placements, project, move);
   await removePlacement(files, project);
 

@@ -8,7 +8,9 @@ import type { Docker } from '../docker.ts';
 import type { Facts } from '../facts.ts';
 import { removePlacement, restoreEnvFile } from '../files.ts';
 import { unfinishedConflict } from '../move/pending.ts';
+import { discardMove } from '../move/staging.ts';
 import { OVERRIDE_FILE } from '../override.ts';
+import { keptByCompose, largeContainers, lossRisks } from '../own-files.ts';
 import { enabledServices, rejectConflicts } from '../placement.ts';
 import { keysOf } from '../project.ts';
 import { confirmRisks } from '../steps.ts';
@@ -22,7 +24,7 @@ const NOTHING_TO_DO: UndoPlan = { recreated: [], released: [], networks: [], ris
 export async function undoSpread(context: Context): Promise<void> {
   const { output } = context;
   const whole = await readWholeProject(context);
-  const { run, files, facts, hasPlacement } = whole;
+  const { run, files, facts, hasPlacement, move } = whole;
   const project = facts.placement.name;
   const changed = hasPlacement || facts.hasLeftProject || files.listedOverride !== undefined;
   const plan = changed ? await checkedPlan(whole) : NOTHING_TO_DO;
@@ -34,6 +36,8 @@ export async function undoSpread(context: Context): Promise<void> {
   await confirmRisks(context, plan.risks);
 
   for (const name of facts.leftovers) await run.docker.removeContainer(name);
+  await run.docker.removePlaceholders(project);
+  if (move !== null) await discardMove(run.docker, files.placements, project, move);
   for (const name of plan.released) await run.docker.removeNetwork(name);
   // `.env` is restored first. Otherwise services with `env_file: .env` would get the old COMPOSE_FILE in their
   // environment, and the next `up` would recreate them again.
@@ -49,7 +53,7 @@ export async function undoSpread(context: Context): Promise<void> {
 }
 
 async function checkedPlan({ run, files, facts, move }: WholeProject): Promise<UndoPlan> {
-  if (move !== null) rejectConflicts([unfinishedConflict(move)]);
+  if (move !== null && !move.isCancelled) rejectConflicts([unfinishedConflict(move)]);
   const { placement, storage } = facts;
   const more = {
     claims: await readClaims(run, placement, []),
@@ -60,7 +64,26 @@ async function checkedPlan({ run, files, facts, move }: WholeProject): Promise<U
   // A missing image may declare further volumes, so the second survey pulls it. That comes after the check above, so that
   // a conflict is reported without waiting for a pull.
   const lacksImage = enabledServices(placement).some(({ key }) => !storage.imageVolumes.has(key));
-  return planUndo({ ...(lacksImage ? await survey(run, files) : facts), ...more });
+  const plan = planUndo({ ...(lacksImage ? await survey(run, files) : facts), ...more });
+  return { ...plan, risks: [...plan.risks, ...(await ownFilesRisks(run.docker, files.files, facts, plan))] };
+}
+
+/** The sentences to confirm about the files outside the mounts of the containers that are recreated. */
+async function ownFilesRisks(
+  { shell }: Docker,
+  files: readonly string[],
+  { placement, containers }: Facts,
+  { recreated }: UndoPlan,
+): Promise<readonly string[]> {
+  const namesOf = (services: readonly string[]): readonly string[] =>
+    containers.filter(({ service }) => services.includes(service)).map(({ name }) => name);
+  const large = await largeContainers(shell, namesOf([...recreated, ...keysOf(enabledServices(placement))]));
+  const others = large.filter(({ container }) => !namesOf(recreated).includes(container));
+  const kept = others.length === 0 ? [] : await keptByCompose(shell, files, 'services: {}', others);
+  return await lossRisks(
+    shell,
+    large.filter((each) => !kept.includes(each)),
+  );
 }
 
 /**

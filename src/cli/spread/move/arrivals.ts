@@ -93,10 +93,11 @@ export function withLocalDependencies(
   return [...found];
 }
 
-export function missingConflict(host: string, services: readonly string[]): Conflict {
+/** `restoration` is the command that creates the containers, if a move has removed them. */
+export function missingConflict(host: string, services: readonly string[], restoration?: string): Conflict {
   return {
     text: `${host} has no container of ${shortList(services)}, through which to read the data.`,
-    fix: `If that host has the current data, run "docker compose create ${services.join(' ')}" there. Otherwise give --data-from the host that has it.`,
+    fix: `If that host has the current data, run "${restoration ?? `docker compose create ${services.join(' ')}`}" there. Otherwise give --data-from the host that has it.`,
   };
 }
 

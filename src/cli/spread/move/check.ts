@@ -1,5 +1,6 @@
-/** Plans a move, and makes all checks that need no downtime. It changes nothing on either host. */
+/** Plans a move, and makes all checks that need no downtime. It leaves nothing changed on either host. */
 import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
+import { type PendingMove, readPendingMove } from '../../../services/data/move-record.ts';
 import { DEFAULT_WAIT_MS } from '../../options.ts';
 import { unmetDependencies } from '../dependencies.ts';
 import type { Facts } from '../facts.ts';
@@ -22,23 +23,39 @@ import {
   withLocalDependencies,
   withoutOldContainers,
 } from './arrivals.ts';
-import { destinationConflicts, partsOf, readSite, type Site, spaceConflicts } from './destinations.ts';
-import { otherMounts, type Pair, pairConflicts, pairsOf, refusal, type StayingMount } from './mounts.ts';
+import {
+  destinationConflicts,
+  isOutside,
+  outsideConflicts,
+  partsOf,
+  readSite,
+  type Site,
+  spaceConflicts,
+} from './destinations.ts';
+import { imageRisks } from './images.ts';
+import { otherMounts, pairConflicts, pairsOf, type StayingMount } from './mounts.ts';
 import type { Engine, OldHost, RemoteContainer } from './old-host.ts';
-import { incomingOf, isSettled, planDespite, servicesOf, unfinishedConflict } from './pending.ts';
+import { measureOrigins, toolConflicts, writerConflicts } from './origins.ts';
+import {
+  incomingOf,
+  isSettled,
+  isUnfinished,
+  planDespite,
+  servicesOf,
+  unfinishedConflict,
+} from './pending.ts';
 import { prerequisiteConflicts } from './prerequisites.ts';
-import { type Part, type PendingMove, readPendingMove } from './record.ts';
-import { isStillCurrent, replacedVolumeConflicts } from './resume.ts';
+import { areUntouched, changedPart, replacedVolumeConflicts } from './resume.ts';
 import { findCopy } from './staging.ts';
-import { prematureConflicts, writerConflict } from './uses.ts';
+import { takenConflicts } from './taken.ts';
+import { prematureConflicts } from './uses.ts';
+import { restoreCommand } from './way-back.ts';
 
 /** The arguments and state of one `spread --data-from` command. */
 export interface Mover extends Spread {
   readonly oldHost: OldHost;
   /** The timestamp of this attempt, used in the names of staging copies and of older data that is kept. */
   readonly stamp: string;
-  /** Cache of the sizes of the old host's volumes and directories. A size is null if it could not be measured. */
-  readonly sizes: Map<string, number | null>;
 }
 
 export interface Checked {
@@ -57,6 +74,8 @@ export interface Move {
   /** The old host; null if it has been removed from the cluster. */
   readonly source: Source | null;
   readonly staying: readonly StayingMount[];
+  /** The sentences to confirm about its images and destinations. */
+  readonly risks: readonly string[];
 }
 
 /** The old host as it is now. */
@@ -69,24 +88,24 @@ export interface Source {
 
 /**
  * Returns the plan and the move, once all checks have passed. Throws TsflannelError: exit 7 with the conflicts, or exit
- * 1 if the old host cannot be reached.
+ * 1 if the old host cannot be reached. Unless it `mayPull`, it fetches no image, whose tag may have newer content.
  */
-export async function checkMove(run: Mover): Promise<Checked> {
+export async function checkMove(run: Mover, mayPull: boolean): Promise<Checked> {
   const files = await readProjectFiles(process.cwd(), run.context.terminal.environment);
-  const surveyed = await survey(run, files);
+  const surveyed = await survey({ ...run, isDryRun: !mayPull }, files);
   const earlier = await readPendingMove(files.placements, surveyed.placement.name);
-  const unfinished = earlier === null || isSettled(earlier, surveyed) ? null : earlier;
+  const unfinished = earlier !== null && isUnfinished(earlier, surveyed) ? earlier : null;
   const facts = unfinished === null ? surveyed : withoutUnstarted(surveyed, unfinished);
   const pending = unfinished === null ? [] : servicesOf(unfinished);
-  const settled = earlier === null || unfinished !== null ? [] : servicesOf(earlier);
+  const settled = earlier !== null && isSettled(earlier, surveyed) ? servicesOf(earlier) : [];
   const arriving = arrivingServices(facts, pending).filter(({ key }) => !settled.includes(key));
   rejectConflicts([...placedConflicts(facts, pending), ...pendingConflicts(facts, unfinished, arriving)]);
   if (arriving.length === 0) return { files, earlier, plan: planDespite(earlier, facts), move: null };
 
   const site = await readSite(run.docker, files.directory, facts.ownFiles);
   const source = await reachSource(run, facts, unfinished);
-  const resumed = unfinished && (await resumeMove(run, facts, site, source, unfinished));
-  const move = resumed ?? (source && (await planMove(run, facts, site, source, arriving, unfinished)));
+  const resumed = unfinished && (await resumeMove(run.oldHost, facts, site, source, unfinished));
+  const move = resumed ?? (source && (await planMove(run, facts, site, source, arriving, earlier)));
   if (move === null) {
     if (unfinished !== null) rejectConflicts([unfinishedConflict(unfinished)]);
     return { files, earlier, plan: planDespite(earlier, facts), move };
@@ -99,8 +118,20 @@ export async function checkMove(run: Mover): Promise<Checked> {
     servicesOf(record),
   );
   const plan = planSpread({ ...after, incoming: incomingOf(record) });
-  rejectConflicts([...prerequisiteConflicts(plan), ...(await dependencyConflicts(run, plan, move))]);
-  return { files, earlier, plan, move };
+  const leaving = [...plan.leftovers, ...plan.placeholders.map(({ name }) => name)];
+  const present = (await run.docker.allContainers()).filter(({ name }) => !leaving.includes(name));
+  rejectConflicts([
+    ...prerequisiteConflicts(plan),
+    ...(await takenConflicts(arriving, present)),
+    ...(await dependencyConflicts(run, plan, move)),
+  ]);
+  const risks = await imageRisks(run.docker, run.oldHost, plan.placement, record.host, oldContainersOf(move));
+  return { files, earlier, plan, move: { ...move, risks: [...move.risks, ...risks] } };
+}
+
+/** The containers of a move that the old host still has. */
+export function oldContainersOf({ record, source }: Move): readonly RemoteContainer[] {
+  return source?.containers.filter(({ id }) => record.containers.some((old) => old.id === id)) ?? [];
 }
 
 /**
@@ -133,8 +164,11 @@ function pendingConflicts(
  * Logs in to the old host, checks that it is another host of this cluster, and describes it. Null if the old host of
  * `pending` is no longer a member.
  */
-async function reachSource(run: Mover, facts: Facts, pending: PendingMove | null): Promise<Source | null> {
-  const { context, oldHost } = run;
+async function reachSource(
+  { context, oldHost, thisHost }: Pick<Mover, 'context' | 'oldHost' | 'thisHost'>,
+  facts: Facts,
+  pending: PendingMove | null,
+): Promise<Source | null> {
   const { data: members } = await context.ask('members', {}, DEFAULT_WAIT_MS);
   if (pending !== null && !members.some(({ name }) => name === pending.host)) return null;
   const engine = await oldHost.engine();
@@ -156,7 +190,7 @@ async function reachSource(run: Mover, facts: Facts, pending: PendingMove | null
       ({ publicIp, publicIpv6 }) => address && [publicIp, publicIpv6].includes(address),
     )?.name;
   }
-  if (host !== undefined && host !== run.thisHost) return { host, engine, containers };
+  if (host !== undefined && host !== thisHost) return { host, engine, containers };
   const what =
     host === undefined
       ? `is not known as a host of this cluster that has project ${facts.placement.name}`
@@ -171,7 +205,7 @@ async function reachSource(run: Mover, facts: Facts, pending: PendingMove | null
 
 /** The move that goes on with an earlier attempt's copy; null if that copy is partial, outdated or lost. */
 export async function resumeMove(
-  { oldHost }: Mover,
+  oldHost: Pick<OldHost, 'existing' | 'list'>,
   facts: Facts,
   site: Site,
   source: Source | null,
@@ -179,22 +213,19 @@ export async function resumeMove(
 ): Promise<Move | null> {
   if (earlier.phase === 'copying') return null;
   for (const part of earlier.parts) if ((await findCopy(part)) === null) return null;
-  if (source !== null)
-    for (const old of earlier.containers) {
-      const starts = await oldHost.startsSince(facts.placement.name, old.service, earlier.begunAt);
-      if (!isStillCurrent(earlier, old, source.containers, starts)) return null;
-    }
+  if (source !== null && !areUntouched(earlier, source.containers)) return null;
+  if (source !== null && (await changedPart(oldHost, earlier)) !== undefined) return null;
   rejectConflicts([
     // The service may have moved to a third host since, and have been stopped there with `down`.
     ...earlier.containers.flatMap((old) => rivalConflicts(facts, earlier.host, old)),
     ...(await destinationConflicts(site, earlier.parts, facts.leftovers)),
   ]);
-  return { record: { ...earlier, phase: 'copied' }, site, source, staying: [] };
+  return { record: { ...earlier, phase: 'copied' }, site, source, staying: [], risks: [] };
 }
 
 /** The move that copies the old host's present data; null if no arriving service has any. */
 async function planMove(
-  run: Mover,
+  { oldHost, docker, stamp, words }: Pick<Mover, 'oldHost' | 'docker' | 'stamp' | 'words'>,
   surveyed: Facts,
   site: Site,
   source: Source,
@@ -205,17 +236,20 @@ async function planMove(
   const facts = withImageVolumes(surveyed, containers);
   const arrivals = arrivalsOf(arriving, containers);
   const moving = movingArrivals(facts, arrivals);
+  const unfinished = earlier !== null && isUnfinished(earlier, facts) ? earlier : null;
   const lost =
-    earlier?.containers.filter((old) => !containers.some(({ service }) => service === old.service)) ?? [];
+    unfinished?.containers.filter((old) => !containers.some(({ service }) => service === old.service)) ?? [];
   const missing = new Set([
     ...missingServices(facts, host, arriving, moving),
     ...servicesOf({ containers: lost }),
   ]);
-  if (missing.size > 0) rejectConflicts([missingConflict(host, [...missing])]);
+  const creation = `create ${[...missing].join(' ')}`;
+  const restoration = unfinished === null ? undefined : restoreCommand(facts.placement, unfinished, creation);
+  if (missing.size > 0) rejectConflicts([missingConflict(host, [...missing], restoration)]);
   if (moving.length === 0) return null;
 
   const pairs = pairsOf(facts, moving);
-  const volumes = await run.oldHost.volumes();
+  const volumes = await oldHost.volumes();
   const others = arrivals.map((arrival) => ({ arrival, ...otherMounts(facts, arrival, pairs, volumes) }));
   rejectConflicts([
     ...moving.flatMap((arrival) => sourceConflicts(facts, host, arrival, containers)),
@@ -223,69 +257,44 @@ async function planMove(
     ...others.flatMap(({ arrival, conflicts }) => (moving.includes(arrival) ? conflicts : [])),
   ]);
 
-  const parts = await partsOf(facts.placement.name, pairs, run.stamp);
+  const parts = await partsOf(facts.placement.name, pairs, stamp, earlier?.parts ?? []);
   const record: PendingMove = {
     phase: 'copying',
     host,
     engine: engine.id,
     begunAt: engine.now,
-    command: `tsflannel spread ${run.words.join(' ')} --data-from ${run.oldHost.destination}`,
+    command: `tsflannel spread ${words.join(' ')} --data-from ${oldHost.destination}`,
     containers: moving.map(({ container: { service, id, name, startedAt, state } }) => ({
       service,
       id,
       name,
       startedAt,
       wasRunning:
-        state !== 'stopped' || (earlier?.containers.find((old) => old.id === id)?.wasRunning ?? false),
+        state !== 'stopped' || (unfinished?.containers.find((old) => old.id === id)?.wasRunning ?? false),
     })),
     parts,
   };
   rejectConflicts([
-    ...(earlier === null ? [] : replacedVolumeConflicts(earlier, parts)),
-    ...(await fileConflicts(run, pairs)),
+    ...(unfinished === null ? [] : replacedVolumeConflicts(unfinished, parts)),
+    ...(parts.length === 0 ? [] : await toolConflicts(docker.shell, oldHost, site, source)),
     ...(await destinationConflicts(site, parts, facts.leftovers)),
-    ...(await writerConflicts(run, record)),
+    ...(await outsideConflicts(site, parts, unfinished?.parts ?? [])),
+    ...(await writerConflicts(oldHost, record)),
   ]);
-  const sized = await withSizes(run, parts);
-  rejectConflicts(await spaceConflicts(site, sized, earlier?.parts ?? []));
+  const sized = await measureOrigins(oldHost, site, parts, pairs);
+  rejectConflicts(await spaceConflicts(site, sized));
   return {
     record: { ...record, parts: sized },
     site,
     source,
     staying: others.flatMap(({ staying }) => staying),
+    risks: parts
+      .filter((part) => isOutside(site, part))
+      .map(
+        ({ service, destination }) =>
+          `The data of ${service} would be copied to ${destination}, which is outside the project's directory.`,
+      ),
   };
-}
-
-async function fileConflicts({ oldHost }: Mover, pairs: readonly Pair[]): Promise<readonly Conflict[]> {
-  const conflicts: Conflict[] = [];
-  for (const { service, container, from, to } of pairs)
-    if (from.type === 'bind' && !(await oldHost.isDirectory(container.id, from.target)))
-      conflicts.push(refusal(service.key, to.source, 'it is a single file'));
-  return conflicts;
-}
-
-/** Finds the containers on the old host that keep running, and can write to the data. */
-export async function writerConflicts(
-  { oldHost }: Mover,
-  { host, containers, parts }: PendingMove,
-): Promise<readonly Conflict[]> {
-  if (parts.length === 0) return [];
-  const { uses, paths } = await oldHost.writers(parts.map(({ origin }) => origin));
-  const others = uses.filter((use) => !containers.some(({ name }) => name === use.container));
-  return parts.flatMap(({ origin }, index) => writerConflict(host, origin, paths[index] ?? origin, others));
-}
-
-/** The parts with their sizes. Each origin is measured only once, because that reads all of its files. */
-async function withSizes({ oldHost, sizes }: Mover, parts: readonly Part[]): Promise<readonly Part[]> {
-  const unknown = parts.map(({ origin }) => origin).filter((origin) => !sizes.has(origin));
-  const isPath = (origin: string): boolean => origin.startsWith('/');
-  const ofVolumes = unknown.every(isPath) ? null : await oldHost.volumeSizes();
-  for (const origin of unknown)
-    sizes.set(
-      origin,
-      isPath(origin) ? await oldHost.directorySize(origin) : (ofVolumes?.get(origin) ?? null),
-    );
-  return parts.map((part) => ({ ...part, bytes: sizes.get(part.origin) ?? null }));
 }
 
 /**
@@ -293,7 +302,7 @@ async function withSizes({ oldHost, sizes }: Mover, parts: readonly Part[]): Pro
  * is already stopped may move.
  */
 async function dependencyConflicts(
-  { context }: Mover,
+  { context }: Pick<Mover, 'context'>,
   plan: Plan,
   { record, source }: Move,
 ): Promise<readonly Conflict[]> {

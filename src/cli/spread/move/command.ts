@@ -3,17 +3,16 @@
  * keeps the data safe if the command is killed, or either host loses power:
  *
  * 1. Check, ask, get the images, and create the networks (check.ts).
- * 2. Stop the old containers, and copy their data into staging directories (take-over.ts).
- * 3. Remove the old containers. A stopped container with `restart: always` would return at a boot.
+ * 2. Copy the data into staging directories, stop the old containers, and copy what has changed (take-over.ts).
+ * 3. Replace the old containers by placeholders. A stopped container with `restart: always` would return at a boot.
  * 4. Rename the copies into place. Meanwhile a line in the override file makes plain Compose fail (install.ts).
- * 5. Write the placement, delete the record of the move, and start.
+ * 5. Write the placement, delete the record of the move, start, and wait until the services work (running.ts).
  */
-import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
+import { shortList } from '../../../lib/errors.ts';
 import { readProjectFiles } from '../files.ts';
-import { creationCommand } from '../networks.ts';
-import { buildersOf } from '../override.ts';
+import { creationWords } from '../networks.ts';
+import { largeContainers, ownFilesText, recreationRisks } from '../own-files.ts';
 import { localServices } from '../placement.ts';
-import { imageOf, keysOf } from '../project.ts';
 import {
   confirmRisks,
   dryRunReport,
@@ -22,17 +21,29 @@ import {
   startReport,
   writePlacement,
 } from '../steps.ts';
-import { type Spread, withoutOverride } from '../survey.ts';
-import { type Checked, checkMove, type Move, type Mover } from './check.ts';
+import { dataText } from '../storage.ts';
+import type { Spread } from '../survey.ts';
+import { type Checked, checkMove, type Move, type Mover, oldContainersOf } from './check.ts';
+import { provideImages } from './images.ts';
 import { installCopies } from './install.ts';
 import { Journal } from './journal.ts';
 import { lockProject } from './lock.ts';
 import { OldHost } from './old-host.ts';
 import { servicesOf } from './pending.ts';
+import { awaitRunning } from './running.ts';
 import { Ssh } from './ssh.ts';
 import { discardMove, discardStaging } from './staging.ts';
-import { removeOldContainers, requireCurrentCopy, stopAndCopy, withOutcome } from './take-over.ts';
-import { delegatedNetworks, moveDocument, moveRisks, nextSteps, REMINDER, summaryOf } from './texts.ts';
+import { copyAndStop, removeOldContainers, requireCurrentCopy, withOutcome } from './take-over.ts';
+import {
+  delegatedNetworks,
+  moveDocument,
+  moveRisks,
+  nextSteps,
+  onwardStep,
+  REMINDER,
+  summaryOf,
+} from './texts.ts';
+import { wayBack } from './way-back.ts';
 
 /**
  * Moves the arriving services here with their data, and starts the placement. `destination` is the old host, as an
@@ -48,25 +59,42 @@ export async function placeWithData(spread: Spread, destination: string): Promis
     .toISOString()
     .replace(/[-:]|\..*/g, '')
     .replace('T', '-');
-  const run: Mover = { ...spread, oldHost: new OldHost(ssh), stamp, sizes: new Map() };
+  await using oldHost = new OldHost(ssh);
+  const run: Mover = { ...spread, oldHost, stamp };
 
-  const shown = await checkMove(run);
+  const shown = await checkMove(run, false);
+  const risks = [...risksOf(shown), ...(await ownFilesRisks(run, shown))];
   for (const notice of shown.plan.notices) output.remark(notice);
-  if (isDryRun) return reportDryRun(run, shown);
+  if (isDryRun) return reportDryRun(run, shown, risks);
   output.remark(summaryText(run, shown));
-  await confirmRisks(context, risksOf(shown));
-  await provideImages(run, shown);
+  await confirmRisks(context, risks);
+  if (shown.move !== null)
+    await provideImages(docker, oldHost, shown.plan.placement, shown.files, oldContainersOf(shown.move));
   await provideNetworks(run, shown.plan, await createOnOldHost(run, shown));
 
   // Check again, because the networks now have addresses, and anything else may have changed during the wait.
-  const checked = await checkMove(run);
-  await confirmRisks(context, risksOf(checked), risksOf(shown));
+  const checked = await checkMove(run, true);
+  await confirmRisks(context, risksOf(checked), risks);
   if (checked.move === null) await startWithoutMove(run, checked);
   else await moveAndStart(run, checked, checked.move);
 }
 
 function risksOf({ plan, move }: Checked): readonly string[] {
-  return move === null ? plan.risks : [...moveRisks(plan, move), ...plan.risks];
+  return move === null ? plan.risks : [...moveRisks(plan, move), ...move.risks, ...plan.risks];
+}
+
+/** The sentences to confirm about the files outside the mounts of the containers that are removed or recreated. */
+async function ownFilesRisks(
+  { docker, oldHost }: Mover,
+  { plan, files, move }: Checked,
+): Promise<readonly string[]> {
+  const names = move === null ? [] : oldContainersOf(move).map(({ name }) => name);
+  const risks: string[] = [];
+  for (const each of await largeContainers(oldHost.shell, names))
+    risks.push(
+      `Container ${each.container} has ${await ownFilesText(oldHost.shell, each)}. That would not move, but stay in an image on ${move?.record.host}.`,
+    );
+  return [...risks, ...(await recreationRisks(docker, plan, files))];
 }
 
 function summaryText({ oldHost }: Mover, { plan, move }: Checked): string {
@@ -75,35 +103,14 @@ function summaryText({ oldHost }: Mover, { plan, move }: Checked): string {
     : summaryOf(plan, move);
 }
 
-function reportDryRun(run: Mover, checked: Checked): void {
+function reportDryRun(run: Mover, checked: Checked, risks: readonly string[]): void {
   const { plan, files, move } = checked;
-  const { document, text, warning } = dryRunReport({ ...plan, risks: risksOf(checked) }, files);
+  const { document, text, warning } = dryRunReport({ ...plan, risks }, files);
   run.context.output.report({
     document: { ...document, move: move && moveDocument(plan, move) },
     text: `${summaryText(run, checked)}\n\n${text}`,
     warning,
   });
-}
-
-/** Pulls or builds the missing images now, so that neither the wait nor a failure adds to the downtime. */
-async function provideImages({ docker }: Mover, { plan, files, move }: Checked): Promise<void> {
-  if (move === null) return;
-  for (const service of localServices(plan.placement)) {
-    const image = imageOf(plan.placement, service);
-    const isMissing = async (): Promise<boolean> => (await docker.imageVolumes(image)) === null;
-    const run = (...words: string[]): Promise<void> => docker.compose(words, withoutOverride(files));
-    const builders = keysOf(buildersOf(plan.placement, service));
-    if (await isMissing())
-      await run('pull', ...(builders.length > 0 ? ['--ignore-pull-failures'] : []), '--', service.key);
-    if (builders.length > 0 && (await isMissing())) await run('build', '--', ...builders);
-    if (await isMissing())
-      throw TsflannelError.of(
-        'compose-failed',
-        EXIT.failed,
-        `This host lacks the image ${image} of ${service.key}.`,
-        'Pull, build or load it, then run the command again.',
-      );
-  }
 }
 
 /** Has the old host create the networks that this host, as a learner, cannot. Returns the names of those created. */
@@ -114,7 +121,7 @@ async function createOnOldHost(
   if (move?.record.phase !== 'copying') return [];
   const created: string[] = [];
   for (const network of delegatedNetworks(plan)) {
-    if (!(await oldHost.tryAsRoot(creationCommand(network)))) break;
+    if (!(await oldHost.tryAsRoot(creationWords(network)))) break;
     context.output.remark(`Created network ${network.name} through ${move.record.host}.`);
     created.push(network.name);
   }
@@ -125,41 +132,65 @@ async function startWithoutMove(run: Mover, { plan, files, earlier }: Checked): 
   await writePlacement(run, plan, files);
   if (earlier !== null) await discardMove(run.docker, files.placements, plan.placement.name, earlier);
   await reserveAndStart(run, plan);
+  // An earlier command may have moved the data, and ended before the services worked.
+  const withData = localServices(plan.placement).filter((service) => dataText(plan, service) !== undefined);
+  await awaitRunning(run, plan.placement.name, withData).catch((error: unknown) => {
+    throw withOutcome(error, {
+      text: 'This command has moved no data.',
+      fix: 'Correct this, and repeat the command.',
+    });
+  });
   const { document, text } = startReport(plan, files);
   run.context.output.report({ document: { ...document, move: null }, text: `${text}\n\n${REMINDER}` });
 }
 
 async function moveAndStart(run: Mover, { plan, files, earlier }: Checked, move: Move): Promise<void> {
-  const { context, docker } = run;
+  const { context, docker, oldHost } = run;
   const { record, site, source } = move;
+  const { placement } = plan;
   const journal = new Journal(plan, files, site, record);
   const services = shortList(servicesOf(record));
   const remaining = record.containers.filter((old) => source?.containers.some(({ id }) => id === old.id));
   if (record.phase === 'copying') {
-    await discardStaging(docker, earlier?.parts ?? []);
-    await stopAndCopy(run, journal);
+    const unused = earlier?.parts.filter(
+      ({ staging }) => !record.parts.some((part) => part.staging === staging),
+    );
+    await discardStaging(docker, unused ?? []);
+    await copyAndStop(run, journal, oldContainersOf(move));
   }
 
   try {
-    if (source !== null && record.phase !== 'copying') await requireCurrentCopy(run, journal, remaining);
+    if (source !== null && record.phase !== 'copying') {
+      for (const container of oldContainersOf(move)) await oldHost.keepFiles(container);
+      await requireCurrentCopy(run, journal, remaining);
+    }
     if (source !== null) await removeOldContainers(run, journal, source, remaining);
     await installCopies(run, journal);
     // Reads the files again, because `installCopies` has changed `.env`.
     await writePlacement(run, plan, await readProjectFiles(files.directory, context.terminal.environment));
-    await discardMove(docker, files.placements, plan.placement.name, journal.move);
+    await discardMove(docker, files.placements, placement.name, journal.move);
   } catch (error) {
     const text = `The move has not finished, and ${services} may be down. ${record.host} still has all data.`;
     throw withOutcome(error, { text, fix: 'Repeat the command to complete the move.' });
   }
 
-  const steps = nextSteps(plan, move);
-  await reserveAndStart(run, { ...plan, leftovers: [] }).catch((error: unknown) => {
-    throw withOutcome(error, { text: `The data of ${services} is on this host now.`, fix: steps });
-  });
+  try {
+    await reserveAndStart(run, { ...plan, leftovers: [], placeholders: [] });
+    await awaitRunning(
+      run,
+      placement.name,
+      localServices(placement).filter(({ key }) => servicesOf(record).includes(key)),
+    );
+  } catch (error) {
+    const created = await docker.containers(`project=${placement.name}`);
+    const onward = onwardStep(plan, move);
+    const fix = source === null ? onward : `${onward}\n${wayBack(plan, record, created)}`;
+    throw withOutcome(error, { text: `The data of ${services} is on this host now.`, fix });
+  }
   const { document, text } = startReport(plan, files);
   const done = { ...move, record: { ...record, parts: journal.move.parts } };
   context.output.report({
     document: { ...document, move: moveDocument(plan, done) },
-    text: `${text}\n\n${steps}`,
+    text: `${text}\n\n${nextSteps(plan, move)}`,
   });
 }

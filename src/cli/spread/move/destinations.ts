@@ -1,15 +1,19 @@
 /** Resolves and checks the destinations of a move: the volumes and directories on this host that receive the data. */
 import { lstat, readFile, realpath, statfs } from 'node:fs/promises';
-import { basename, dirname, isAbsolute, join } from 'node:path';
+import { basename, dirname, isAbsolute, join, resolve } from 'node:path';
 import { groupBy } from '../../../lib/collections/group-by.ts';
+import type { Part } from '../../../services/data/move-record.ts';
 import { isAnonymousSource } from '../../../services/data/placement-record.ts';
 import { byteSize } from '../../text/format.ts';
-import type { ComposeContainer, Docker } from '../docker.ts';
+import { pathContent } from '../contents.ts';
+import { type ComposeContainer, type Docker, remapsUsers } from '../docker.ts';
 import type { Conflict } from '../placement.ts';
-import { hasGnuTar } from './extract.ts';
-import { type Pair, refusal } from './mounts.ts';
-import type { Part } from './record.ts';
+import { usedSpace } from './mirror.ts';
+import { outermost, type Pair, refusal } from './mounts.ts';
 import { hostPath, isWithin, MANUAL_WAY, userConflict } from './uses.ts';
+
+/** With less free space than this, a disk counts as full. */
+const FULL_BYTES = 100_000_000;
 
 /** What the destinations' checks need to know of this host. */
 export interface Site {
@@ -32,7 +36,7 @@ export async function readSite(
     directory: await realpath(directory),
     ownFiles,
     volumesDirectory: await realPathOf(join(DockerRootDir, 'volumes')),
-    remapsUsers: SecurityOptions?.some((option) => /^name=(userns|rootless)/.test(option)) ?? false,
+    remapsUsers: remapsUsers(SecurityOptions),
   };
 }
 
@@ -43,18 +47,21 @@ async function realPathOf(path: string): Promise<string> {
 
 /**
  * Builds one part for each volume or directory to copy. `stamp` makes the names of the staging and backup locations
- * unique to this attempt.
+ * unique to this attempt. A part takes over the staging directory that an `earlier` attempt had for it.
  */
 export async function partsOf(
   project: string,
   pairs: readonly Pair[],
   stamp: string,
+  earlier: readonly Part[],
 ): Promise<readonly Part[]> {
   const parts: Part[] = [];
-  for (const [origin, sharing] of groupBy(pairs, ({ from }) => from.source)) {
+  for (const [origin, sharing] of groupBy(pairs, (pair) => outermost(pair, pairs).from.source)) {
+    const whole = sharing.filter(({ from }) => from.source === origin);
     // Prefers a named destination: with `volumes_from`, what looks like an image's anonymous volume is another service's
     // volume.
-    const { service, to } = sharing.find((pair) => !isAnonymousSource(pair.to.source)) ?? sharing[0];
+    const { service, to } =
+      whole.find((pair) => !isAnonymousSource(pair.to.source)) ?? outermost(sharing[0], pairs);
     const sources = sharing.map((pair) => pair.to.source);
     const common = { service: service.key, target: to.target, origin, sources, bytes: null };
     if (isAbsolute(to.source)) {
@@ -79,12 +86,26 @@ export async function partsOf(
       });
     }
   }
-  return parts;
+  return parts.map((part) => {
+    const same = earlier.find(
+      ({ origin, destination }) => origin === part.origin && destination === part.destination,
+    );
+    return same?.target === part.target ? { ...part, staging: same.staging } : part;
+  });
 }
 
 /** The directory that a part's copy replaces. An anonymous volume has no such directory until its container is created. */
 function pathOf({ volumesDirectory }: Site, { kind, destination }: Part): string {
   return kind === 'directory' ? destination : join(volumesDirectory, destination, '_data');
+}
+
+function stagingPath({ volumesDirectory }: Site, { kind, staging }: Part): string {
+  return kind === 'directory' ? staging : join(volumesDirectory, staging, '_data');
+}
+
+/** Whether a part goes to a directory outside the project. */
+export function isOutside({ directory }: Pick<Site, 'directory'>, { kind, destination }: Part): boolean {
+  return kind === 'directory' && !isWithin(destination, directory);
 }
 
 /** Checks that each part's copy can take the place of its destination. The containers in `ignored` will be gone by then. */
@@ -95,14 +116,10 @@ export async function destinationConflicts(
 ): Promise<readonly Conflict[]> {
   if (parts.length === 0) return [];
   const conflicts: Conflict[] = [];
-  if (!(await hasGnuTar()))
-    conflicts.push({ text: 'This host lacks GNU tar.', fix: 'Install the package tar.' });
-  if (site.remapsUsers)
-    conflicts.push({
-      text: "This host's Docker remaps users, so the copied files would have the wrong owners.",
-      fix: `Instead, ${MANUAL_WAY}.`,
-    });
-  const mountPoints = await readMountPoints();
+  const mountPoints = {
+    mounted: pathsIn(await readFile('/proc/self/mountinfo', 'utf8'), 4),
+    listed: pathsIn(await readFile('/etc/fstab', 'utf8').catch(() => ''), 1),
+  };
   for (const part of parts) {
     const reason = await obstacleOf(site, part, parts, mountPoints);
     if (reason !== undefined) conflicts.push(refusal(part.service, part.destination, reason));
@@ -115,28 +132,86 @@ async function obstacleOf(
   site: Site,
   part: Part,
   parts: readonly Part[],
-  mountPoints: readonly string[],
+  mountPoints: MountPoints,
 ): Promise<string | undefined> {
   const path = pathOf(site, part);
   if (part.kind === 'directory') {
-    if (path === site.directory) return "it is the project's directory itself";
-    if (!isWithin(path, site.directory)) return "it is outside the project's directory";
+    if (isWithin(site.directory, path)) return "it holds the project's directory";
     if (site.ownFiles.some((file) => isWithin(file, path))) return 'it holds a Compose file of the project';
     const inner = parts.find((other) => other !== part && isWithin(other.destination, path));
     if (inner !== undefined) return `${inner.destination} is nested in it`;
   }
   const top = part.kind === 'directory' ? path : dirname(path);
-  const mountPoint = mountPoints.find((each) => isWithin(each, top));
-  if (mountPoint !== undefined) return `${mountPoint} is a mount point`;
+  const mountReason = mountObstacle(top, mountPoints, isOutside(site, part));
+  if (mountReason !== undefined) return mountReason;
   const found = await lstat(path).catch(() => null);
-  if (found?.isSymbolicLink()) return `${path} is a symbolic link`;
-  return found === null || found.isDirectory() ? undefined : 'it is a single file';
+  if (found === null) return undefined;
+  if (found.isSymbolicLink()) return `${path} is a symbolic link`;
+  if (!found.isDirectory()) return 'it is a single file';
+  // A subvolume of btrfs is no mount point, but has a device of its own.
+  const isRenamable = found.dev === (await lstat(dirname(top))).dev;
+  return isRenamable ? undefined : `${path} is a subvolume, which a copy cannot replace`;
 }
 
-async function readMountPoints(): Promise<readonly string[]> {
-  const lines = (await readFile('/proc/self/mountinfo', 'utf8')).trim().split('\n');
+/** The mount points of this host: those in use, and those of /etc/fstab. */
+export interface MountPoints {
+  readonly mounted: readonly string[];
+  readonly listed: readonly string[];
+}
+
+/**
+ * Why the mounts keep a copy from replacing the directory `path`. A file system that is mounted later would hide the
+ * copy. `mayBeHidden` says that it could also lie above `path`, where no project shows that the right one is mounted.
+ */
+export function mountObstacle(
+  path: string,
+  { mounted, listed }: MountPoints,
+  mayBeHidden: boolean,
+): string | undefined {
+  const inner = mounted.find((each) => isWithin(each, path));
+  if (inner !== undefined) return `${inner} is a mount point`;
+  const unmounted = listed
+    .filter((each) => !mounted.includes(each))
+    .find((each) => isWithin(each, path) || (mayBeHidden && isWithin(path, each)));
+  return unmounted && `${unmounted} is a mount point in /etc/fstab, and is not mounted`;
+}
+
+/** The absolute paths in one column of a table of mounts, such as /etc/fstab. */
+export function pathsIn(table: string, column: number): readonly string[] {
   const unescaped = (_: string, octal: string): string => String.fromCharCode(Number.parseInt(octal, 8));
-  return lines.map((line) => (line.split(' ')[4] ?? '').replace(/\\([0-7]{3})/g, unescaped));
+  return table
+    .split('\n')
+    .map((line) => line.replace(/^\s*(#.*)?/, '').split(/[ \t]+/)[column] ?? '')
+    .filter(isAbsolute)
+    .map((path) => resolve(path.replace(/\\([0-7]{3})/g, unescaped)));
+}
+
+/**
+ * Checks that each destination outside the project is unused, because it may belong to another program. One that an
+ * `earlier` attempt has filled passes.
+ */
+export async function outsideConflicts(
+  site: Site,
+  parts: readonly Part[],
+  earlier: readonly Part[],
+): Promise<readonly Conflict[]> {
+  const conflicts: Conflict[] = [];
+  for (const { service, destination } of parts.filter((part) => isOutside(site, part))) {
+    const subject = `Service ${service} keeps data in ${destination}, outside the project's directory`;
+    const parent = dirname(destination);
+    const isFilled = earlier.some(({ copy }) => copy?.paths.includes(destination));
+    if ((await lstat(parent).catch(() => null)) === null)
+      conflicts.push({
+        text: `${subject}, and this host lacks ${parent}.`,
+        fix: `Create or mount ${parent}.`,
+      });
+    else if (!isFilled && (await pathContent(destination)) !== 'empty')
+      conflicts.push({
+        text: `${subject}, and this host has files there.`,
+        fix: `If they are this host's own and nothing needs them, rename that directory. Otherwise ${MANUAL_WAY}.`,
+      });
+  }
+  return conflicts;
 }
 
 /** Returns a conflict for each destination that is mounted by any of this host's `containers`. */
@@ -156,30 +231,38 @@ export async function userConflicts(
   return parts.flatMap((part) => userConflict(part.destination, pathOf(site, part), uses));
 }
 
-/** Checks the free space of each file system. The staging directories of an `earlier` attempt will be deleted first. */
-export async function spaceConflicts(
-  site: Site,
-  parts: readonly Part[],
-  earlier: readonly Part[],
-): Promise<readonly Conflict[]> {
+/** Checks the free space of each file system. What is already in a staging directory needs none. */
+export async function spaceConflicts(site: Site, parts: readonly Part[]): Promise<readonly Conflict[]> {
   const needs = await Promise.all(
     parts.map(async (part) => {
-      const freed = earlier.find(({ origin }) => origin === part.origin)?.bytes ?? 0;
-      return { ...(await existingParent(pathOf(site, part))), bytes: (part.bytes ?? 0) - freed };
+      const bytes = Math.max(0, (part.bytes ?? 0) - (await usedSpace(stagingPath(site, part))));
+      return { ...(await existingParent(pathOf(site, part))), bytes };
     }),
   );
   const conflicts: Conflict[] = [];
   for (const sharing of groupBy(needs, ({ device }) => device).values()) {
     const [{ path }] = sharing;
     const needed = sharing.reduce((sum, { bytes }) => sum + bytes, 0);
-    const { bavail, bsize } = await statfs(path);
-    if (needed > bavail * bsize)
+    const free = await freeSpace(path);
+    if (needed > free)
       conflicts.push({
-        text: `The copy needs ${byteSize(needed)} in ${path}, which has ${byteSize(bavail * bsize)} free.`,
+        text: `The copy needs ${byteSize(needed)} in ${path}, which has ${byteSize(free)} free.`,
         fix: 'Free some space there.',
       });
   }
   return conflicts;
+}
+
+/** Whether a disk with one of these parts' staging directories is full. */
+export async function isNearlyFull(site: Site, parts: readonly Part[]): Promise<boolean> {
+  for (const part of parts)
+    if ((await freeSpace((await existingParent(stagingPath(site, part))).path)) < FULL_BYTES) return true;
+  return false;
+}
+
+async function freeSpace(path: string): Promise<number> {
+  const { bavail, bsize } = await statfs(path);
+  return bavail * bsize;
 }
 
 async function existingParent(child: string): Promise<{ readonly path: string; readonly device: number }> {

@@ -5,6 +5,7 @@
 import { mkdir, mkdtemp, opendir, rename } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { isAnonymousVolume } from '../../../runtime/containers/data-mounts.ts';
+import type { Part } from '../../../services/data/move-record.ts';
 import { COMPOSE_LABEL, type Docker } from '../docker.ts';
 import { overridePath } from '../files.ts';
 import { OVERRIDE_FILE } from '../override.ts';
@@ -16,17 +17,17 @@ import type { Mover } from './check.ts';
 import { userConflicts } from './destinations.ts';
 import type { Journal } from './journal.ts';
 import { GUARD_LINE, GUARD_VARIABLE } from './pending.ts';
-import type { Part } from './record.ts';
 import { findCopy, flush, provideStaging } from './staging.ts';
 import { prematureConflicts } from './uses.ts';
 
 /** Brings a move from the phase `copied` to `installed`. */
-export async function installCopies(run: Mover, journal: Journal): Promise<void> {
+export async function installCopies(run: Pick<Mover, 'context' | 'docker'>, journal: Journal): Promise<void> {
   const { docker } = run;
   const { plan, move } = journal;
   await writeGuardedOverride(journal);
   await requireUnusedDestinations(journal);
   for (const name of plan.leftovers) await docker.removeContainer(name);
+  if (plan.placeholders.length > 0) await docker.removePlaceholders(plan.placement.name);
 
   const paths: string[] = [];
   for (const part of move.parts.filter(({ kind }) => kind !== 'anonymous')) {
@@ -122,7 +123,7 @@ async function putInPlace(
 }
 
 async function keepOlderData(
-  { context, docker }: Mover,
+  { context, docker }: Pick<Mover, 'context' | 'docker'>,
   { kind, destination, keptAs }: Part,
   path: string,
 ): Promise<void> {

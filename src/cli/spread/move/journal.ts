@@ -1,9 +1,10 @@
 /** A move of a project's data that is in progress, and its record on disk. */
+
+import { type PendingMove, writePendingMove } from '../../../services/data/move-record.ts';
 import type { ProjectFiles } from '../files.ts';
 import type { Plan } from '../plan.ts';
-import type { Site } from './destinations.ts';
+import { isNearlyFull, type Site } from './destinations.ts';
 import { isGuarded } from './pending.ts';
-import { type PendingMove, writePendingMove } from './record.ts';
 import { discardMove, discardStaging } from './staging.ts';
 
 export class Journal {
@@ -30,11 +31,29 @@ export class Journal {
     this.#move = move;
   }
 
-  /** Deletes the staged data, and the record too unless an earlier attempt has already installed part of the data. */
+  /**
+   * Records that the old containers are as they were before the move. The partial copy stays for a repeat, unless it
+   * fills the disk.
+   */
   async cancel(): Promise<void> {
-    if (!isGuarded(this.plan))
-      return await discardMove(this.site.docker, this.files.placements, this.plan.placement.name, this.#move);
-    await discardStaging(this.site.docker, this.#move.parts);
-    await this.update({ phase: 'copying' });
+    const { docker } = this.site;
+    const { containers, parts } = this.#move;
+    // After an earlier attempt has installed a part of the data, the move stays pending.
+    const isCancelled = !isGuarded(this.plan);
+    if ((await this.discardIfFull()) && isCancelled)
+      return await discardMove(docker, this.files.placements, this.plan.placement.name, this.#move);
+    await this.update({
+      phase: 'copying',
+      isCancelled,
+      containers: containers.map((container) => ({ ...container, wasRunning: false })),
+      parts: parts.map(({ copy: _, ...part }) => part),
+    });
+  }
+
+  /** Deletes the staged data if it leaves hardly any space on its disk. Returns whether it has. */
+  async discardIfFull(): Promise<boolean> {
+    const isFull = await isNearlyFull(this.site, this.#move.parts);
+    if (isFull) await discardStaging(this.site.docker, this.#move.parts);
+    return isFull;
   }
 }

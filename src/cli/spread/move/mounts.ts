@@ -58,7 +58,7 @@ function wantedMounts(facts: Facts, service: PlacedService): readonly Mount[] {
 export function refusal(service: string, source: string, reason: string): Conflict {
   return {
     text: `Cannot move the data of ${service} in ${sourceText(source)}: ${reason}.`,
-    fix: `Change the mount, or ${MANUAL_WAY}.`,
+    fix: `Instead, ${MANUAL_WAY}.`,
   };
 }
 
@@ -96,15 +96,20 @@ function volumeObstacle(driver: string, options: Readonly<Record<string, string>
 
 function originObstacle({ container, from }: Pair, volumes: readonly Volume[]): string | undefined {
   if (from.subpath) return 'it is mounted with a subpath';
-  // Docker's archive would include the inner mount.
-  const inner = container.mounts.find((mount) => mount !== from && isWithin(mount.target, from.target));
-  if (inner !== undefined) return `the mount at ${inner.target} is nested in it`;
-
   const volume = volumes.find(({ Name }) => Name === from.source);
   const path = volume === undefined ? from.source : boundPath(volume.Options ?? {});
   if (path === undefined) return volumeObstacle(volume?.Driver ?? 'local', volume?.Options ?? {});
-  if (path === container.directory) return "it is the project's directory itself";
-  return isWithin(path, container.directory) ? undefined : `${path} is outside the project's directory`;
+  return isWithin(container.directory, path) ? "it holds the project's directory" : undefined;
+}
+
+/** The outermost directory that has a mount's source at the same place in it on both hosts; else that mount itself. */
+export function outermost(pair: Pair, pairs: readonly Pair[]): Pair {
+  const outer = pairs.find(({ from, to }) => {
+    const rest = pair.to.source.slice(to.source.length);
+    const isInside = isAbsolute(to.source) && rest !== '' && isWithin(pair.to.source, to.source);
+    return isInside && pair.from.source === from.source + rest;
+  });
+  return outer === undefined ? pair : outermost(outer, pairs);
 }
 
 /**

@@ -1,38 +1,48 @@
-/**
- * The queries and commands that a move sends to the old host over SSH. All but a few optional ones use its Docker API.
- */
-import type { Readable } from 'node:stream';
+/** The queries and commands that a move sends to the old host over SSH. */
 import { deadline } from '../../../lib/async/deadline.ts';
+import { EXIT, TsflannelError } from '../../../lib/errors.ts';
 import { shellWord } from '../../../lib/text/shell-word.ts';
 import {
   anyObject,
   array,
   boolean,
   nullable,
-  number,
   openObject,
   optional,
-  type Parsed,
-  parseJsonBytes,
   string,
   text,
-  unlessMalformed,
 } from '../../../lib/text/strict-json.ts';
-import { COMPOSE_LABEL, type ComposeContainer, parseContainer, parseVolume, type Volume } from '../docker.ts';
+import { PLACEHOLDER_IMAGE, type Placeholder, placeholderLabel } from '../../../services/data/placeholder.ts';
+import {
+  COMPOSE_LABEL,
+  type ComposeContainer,
+  type Image,
+  parseContainer,
+  parseImage,
+  parseVolume,
+  remapsUsers,
+  type Volume,
+} from '../docker.ts';
+import { reasonOf, type Shell } from '../session.ts';
+import { sourceText } from '../storage.ts';
+import { CopyFailed, type Listed, listOrigin } from './mirror.ts';
+import { IMPORT_EMPTY, type Origin, Reader } from './reader.ts';
 import { RemoteApi } from './remote-api.ts';
 import type { Ssh } from './ssh.ts';
 import { hostPath, type Use } from './uses.ts';
 
-/** The time limit of the login, which is long enough to type a password. */
-const LOGIN_TIMEOUT_MS = 300_000;
-/** The time limit for the sizes of volumes, for which Docker looks at all files of all volumes. */
-const SIZES_TIMEOUT_MS = 60_000;
-/** The bit of Go's `FileMode` for a directory. */
-const DIRECTORY_MODE = 2 ** 31;
+const COMMAND_TIMEOUT_MS = 60_000;
+/** The most characters of a container's name that fit into an image's tag, beside its id. */
+const TAG_NAME_LENGTH_MAX = 100;
 
 export interface RemoteContainer extends ComposeContainer {
   readonly id: string;
-  readonly startedAt: string;
+  readonly imageId: string;
+  /** The name by which Compose has asked for the image. */
+  readonly imageName: string;
+  /** The keys of its variables and labels. */
+  readonly variables: readonly string[];
+  readonly labels: readonly string[];
   /** The container paths that are declared as volumes without a source, mostly by the image's `VOLUME` instructions. */
   readonly imageVolumes: readonly string[];
 }
@@ -42,6 +52,7 @@ export interface Engine {
   /** The current time on the old host, in seconds since the Unix epoch. */
   readonly now: number;
   readonly rootDirectory: string;
+  readonly remapsUsers: boolean;
 }
 
 const containerId = text(/^[0-9a-f]{64}$/);
@@ -50,8 +61,13 @@ const containerName = text(/^[\w./-]+$/);
 const details = openObject({
   Id: containerId,
   Name: containerName,
-  State: openObject({ StartedAt: string }),
-  Config: openObject({ Volumes: optional(nullable(anyObject)) }),
+  Image: text(/^[\w:]+$/),
+  Config: openObject({
+    Image: string,
+    Env: nullable(array(string)),
+    Labels: anyObject,
+    Volumes: optional(nullable(anyObject)),
+  }),
 });
 const listedMount = openObject({
   Type: string,
@@ -66,54 +82,74 @@ const listing = array(
     Mounts: nullable(array(listedMount)),
   }),
 );
-const information = openObject({ ID: string, SystemTime: string, DockerRootDir: string });
-const pathStatus = openObject({ mode: number, linkTarget: string });
-const volumeList = openObject({ Volumes: nullable(array(parseVolume)) });
-const usage = openObject({
-  Volumes: nullable(array(openObject({ Name: string, UsageData: openObject({ Size: number }) }))),
+const information = openObject({
+  ID: string,
+  SystemTime: string,
+  DockerRootDir: string,
+  SecurityOptions: optional(nullable(array(string))),
 });
+const volumeList = openObject({ Volumes: nullable(array(parseVolume)) });
 
 function remoteContainer(value: unknown): RemoteContainer {
-  const { Id, State, Config } = details(value);
-  const imageVolumes = Object.keys(Config.Volumes ?? {});
-  return { ...parseContainer(value), id: Id, startedAt: State.StartedAt, imageVolumes };
+  const { Id, Image, Config } = details(value);
+  return {
+    ...parseContainer(value),
+    id: Id,
+    imageId: Image,
+    imageName: Config.Image,
+    variables: (Config.Env ?? []).map((variable) => variable.replace(/=.*/s, '')),
+    labels: Object.keys(Config.Labels),
+    imageVolumes: Object.keys(Config.Volumes ?? {}),
+  };
+}
+
+/** The name of the image that keeps an old container's own files. */
+export function keptImage({ name, id }: Pick<RemoteContainer, 'name' | 'id'>): string {
+  return `tsflannel-kept:${name.slice(0, TAG_NAME_LENGTH_MAX)}-${id.slice(0, 12)}`;
 }
 
 function filters(values: Readonly<Record<string, readonly string[]>>): string {
   return `filters=${encodeURIComponent(JSON.stringify(values))}`;
 }
 
-function archivePath(id: string, path: string): string {
-  return `/containers/${id}/archive?path=${encodeURIComponent(path)}`;
-}
-
 /**
  * The host from which the data comes. Unless a method says otherwise, it throws TsflannelError (exit 1) if the
  * connection or Docker fails.
  */
-export class OldHost {
+export class OldHost implements AsyncDisposable {
   readonly destination: string;
+  readonly shell: Shell;
   readonly #ssh: Ssh;
   readonly #api: RemoteApi;
   #login: Promise<void> | undefined;
+  #reader: Reader | undefined;
+  /** The path of each volume or directory that has been read. */
+  readonly #paths = new Map<string, string>();
 
   constructor(ssh: Ssh) {
     this.destination = ssh.destination;
+    this.shell = ssh.shell;
     this.#ssh = ssh;
     this.#api = new RemoteApi(ssh);
   }
 
   /** Logs in unless that has happened, and describes the host's Docker. It is the first method to call. */
   async engine(): Promise<Engine> {
-    this.#login ??= this.#api.open(deadline(LOGIN_TIMEOUT_MS));
+    this.#login ??= this.#api.open();
     await this.#login;
-    const { ID, SystemTime, DockerRootDir } = await this.#api.json('/info', information);
-    return { id: ID, now: Date.parse(SystemTime) / 1_000, rootDirectory: DockerRootDir };
+    const { ID, SystemTime, DockerRootDir, SecurityOptions } = await this.#api.json('/info', information);
+    const now = Date.parse(SystemTime) / 1_000;
+    return { id: ID, now, rootDirectory: DockerRootDir, remapsUsers: remapsUsers(SecurityOptions) };
+  }
+
+  /** The output of a script, even if it fails. */
+  async output(script: string): Promise<string> {
+    return (await this.shell(script, deadline(COMMAND_TIMEOUT_MS))).output;
   }
 
   /** The address at which the SSH server was reached; undefined if it does not tell. */
   async address(): Promise<string | undefined> {
-    return (await this.#ssh.tryRun('printenv SSH_CONNECTION')).split(' ')[2];
+    return (await this.output('printenv SSH_CONNECTION')).split(' ')[2];
   }
 
   /** A project's containers in any state, without those of `compose run`. */
@@ -127,6 +163,14 @@ export class OldHost {
 
   container(id: string): Promise<RemoteContainer> {
     return this.#api.json(`/containers/${id}/json`, remoteContainer);
+  }
+
+  /** Describes an image; null if Docker no longer has it. */
+  image(id: string): Promise<Image | null> {
+    return this.#api.json(`/images/${id}/json`, parseImage).catch((error: TsflannelError) => {
+      if (error.refusal.code === 'docker-engine') return null;
+      throw error;
+    });
   }
 
   async volumes(): Promise<readonly Volume[]> {
@@ -152,54 +196,84 @@ export class OldHost {
     const paths = origins.map((origin) => hostPath(origin, volumes));
     const given = [...new Set([...paths, ...uses.map(({ path }) => path)])];
     const line = `realpath -m -z -- ${given.map(shellWord).join(' ')}`;
-    const resolved = (await this.#ssh.tryRun(line)).split('\0').slice(0, -1);
+    const resolved = (await this.output(line)).split('\0').slice(0, -1);
     const real = (path: string): string =>
       resolved.length === given.length ? (resolved[given.indexOf(path)] ?? path) : path;
     return { uses: uses.map((use) => ({ ...use, path: real(use.path) })), paths: paths.map(real) };
   }
 
-  async isDirectory(id: string, target: string): Promise<boolean> {
-    const found = await this.#pathStatus(id, target);
-    // One more lookup is enough, because Docker's `linkTarget` is the end of the whole chain of symbolic links.
-    const { mode } = found.linkTarget === '' ? found : await this.#pathStatus(id, found.linkTarget);
-    return mode >= DIRECTORY_MODE;
+  /** Makes these volumes and directories readable, and returns the way to each. */
+  async origins(origins: readonly string[]): Promise<(origin: string) => Origin> {
+    const paths = await this.#pathsOf(origins);
+    if (!this.#reader?.has(paths)) await this.closeOrigins();
+    this.#reader ??= await Reader.start(this.#ssh, paths);
+    const reader = this.#reader;
+    return (origin) => reader.origin(paths[origins.indexOf(origin)] ?? origin);
   }
 
-  /** The bytes in the files and symbolic links of each local volume. Empty if Docker fails, or takes too long. */
-  async volumeSizes(): Promise<ReadonlyMap<string, number>> {
-    const call = { isSeparate: true, signal: deadline(SIZES_TIMEOUT_MS) };
-    const response = await this.#api.json('/system/df?type=volume', usage, call).catch(() => null);
-    const known = response?.Volumes?.filter(({ UsageData }) => UsageData.Size >= 0) ?? [];
-    return new Map(known.map(({ Name, UsageData }) => [Name, UsageData.Size]));
+  /** Ends the reading. A directory that has been replaced under its path is seen only after this. */
+  async closeOrigins(): Promise<void> {
+    await this.#reader?.[Symbol.asyncDispose]();
+    this.#reader = undefined;
   }
 
-  /** The bytes in a directory, which Docker does not tell; null if the user cannot read all of it. */
-  async directorySize(path: string): Promise<number | null> {
-    const output = await this.#ssh.tryRun(`du -s -b -D -- ${shellWord(path)} && echo complete`);
-    const [, bytes] = /^(\d+)\t.*\ncomplete\n$/s.exec(output) ?? [];
-    return bytes === undefined ? null : Number(bytes);
+  /** These volumes and directories, without those that are certain to be gone. */
+  async existing(origins: readonly string[]): Promise<readonly string[]> {
+    const paths = await this.#pathsOf(origins);
+    if (origins.length === 0 || this.#reader?.has(paths)) return origins;
+    const volumes = (await this.volumes()).map(({ Name }) => Name);
+    const existing: string[] = [];
+    for (const origin of origins) {
+      // A path is gone if the SSH user may search its nearest existing parent.
+      const script = `path=${shellWord(origin)}; test -e "$path" && exit
+        until test -e "$path"; do path=$(dirname "$path"); done; test -x "$path" && echo gone`;
+      const isGone = origin.startsWith('/')
+        ? (await this.output(script)) === 'gone\n'
+        : !volumes.includes(origin);
+      if (!isGone) existing.push(origin);
+    }
+    return existing;
   }
 
-  /** The ids of a service's containers that have started since a time. Docker remembers only its recent events. */
-  async startsSince(project: string, service: string, since: number): Promise<readonly string[]> {
-    const label = [`${COMPOSE_LABEL}.project=${project}`, `${COMPOSE_LABEL}.service=${service}`];
-    const { now } = await this.engine();
-    if (now < since) return []; // the clock was rolled back
-    const query = `since=${since.toFixed(3)}&until=${now.toFixed(3)}&${filters({ event: ['start'], label })}`;
-    const events = await this.#api.text(`/events?${query}`, { isSeparate: true });
-    return [...events.matchAll(/"ID":"([0-9a-f]{64})"/g)].map(([, id = '']) => id);
+  /** Lists each of these volumes and directories. */
+  async list(origins: readonly string[]): Promise<ReadonlyMap<string, Listed>> {
+    const listings = new Map<string, Listed>();
+    for (const origin of origins) {
+      const listing = await listOrigin((await this.origins(origins))(origin)).catch((error: unknown) => {
+        throw this.copyError(`Cannot read ${sourceText(origin)}`, error);
+      });
+      listings.set(origin, listing);
+    }
+    return listings;
   }
 
-  /** Runs a command of tsflannel, as root if sudo needs no password for that. Returns whether it has succeeded. */
-  async tryAsRoot(command: string): Promise<boolean> {
-    return (await this.#ssh.tryRun(`${command} || sudo -n ${command} && echo succeeded`)).endsWith(
-      'succeeded\n',
-    );
+  /** Whether the path `inner` lies in the directory `outer` that it starts with, and no link leads it elsewhere. */
+  async contains(outer: string, inner: string): Promise<boolean> {
+    const originOf = await this.origins([outer, inner]);
+    const { path, start } = originOf(outer);
+    using session = await start(['test', path + inner.slice(outer.length), '-ef', originOf(inner).path]);
+    session.input.end();
+    session.output.resume();
+    return (await session.ended).code === 0;
+  }
+
+  /** Converts CopyFailed to the error for the user, which starts with `subject`. Returns any other error as it is. */
+  copyError(subject: string, error: unknown): unknown {
+    if (!(error instanceof CopyFailed)) return error;
+    if (error.exit !== undefined && this.#ssh.isLost(error.exit)) return this.#ssh.failure(error.exit);
+    const text = `${subject} from ${this.destination}: ${error.message}.`;
+    return TsflannelError.of('move-failed', EXIT.failed, text, 'Correct this.');
+  }
+
+  /** Runs tsflannel with these words, as root if sudo needs no password for that. Returns whether it has succeeded. */
+  async tryAsRoot(words: readonly string[]): Promise<boolean> {
+    const command = words.map(shellWord).join(' ');
+    return (await this.shell(`${command} || sudo -n ${command}`, deadline(COMMAND_TIMEOUT_MS))).code === 0;
   }
 
   /** Stops a container within its own grace period, which is why only `signal` limits the wait. */
   async stop(id: string, signal: AbortSignal): Promise<void> {
-    await this.#api.text(`/containers/${id}/stop`, { method: 'POST', signal });
+    await this.#api.text(`/containers/${id}/stop`, { method: 'POST', signal, isSeparate: true });
   }
 
   async start(id: string): Promise<void> {
@@ -211,27 +285,59 @@ export class OldHost {
     await this.#api.text(`/containers/${id}`, { method: 'DELETE' });
   }
 
-  /** Writes Docker's state to the disk, so that no removed container returns after a power cut. It never fails. */
-  async flush({ rootDirectory }: Engine): Promise<void> {
-    await this.#ssh.tryRun(`sync -f ${shellWord(rootDirectory)} || sync`);
+  /**
+   * Keeps a stopped container's own files as an image, in which its variables and the labels of Compose and tsflannel are empty. Docker
+   * also stores the settings of the committed container in an image, so a second container is committed in turn.
+   */
+  async keepFiles(container: RemoteContainer, signal?: AbortSignal): Promise<void> {
+    const { id, name, variables, labels } = container;
+    const changes = [
+      ...variables.filter((key) => key !== 'PATH').map((key) => `ENV ${JSON.stringify(key)}=""`),
+      ...labels
+        .filter((key) => /^(com\.docker\.compose|io\.tsflannel)\./.test(key))
+        .map((key) => `LABEL ${JSON.stringify(key)}=""`),
+    ].map((change) => shellWord(`--change=${change}`));
+    const image = shellWord(keptImage(container));
+    const script = `docker commit ${changes.join(' ')} ${id} ${image} && second=$(docker create --network=none ${image}) || exit
+      docker commit "$second" ${image}; code=$?; docker rm --volumes "$second"; exit $code`;
+    await this.#require(`keep the files of ${name} as an image`, script, signal);
   }
 
-  /** A directory of a container as a tar archive, whose first entry is that directory. */
-  archive(id: string, target: string, signal: AbortSignal): Promise<Readable> {
-    // The final slash makes Docker follow `target` if it is a symbolic link in the image, as Docker does for a mount.
-    return this.#api.send(archivePath(id, `${target}/`), { isSeparate: true, signal });
+  /** Deletes the images of `keepFiles`, as far as they exist. */
+  async discardFiles(containers: readonly Pick<RemoteContainer, 'name' | 'id'>[]): Promise<void> {
+    await this.output(`docker rmi ${containers.map(keptImage).map(shellWord).join(' ')}`);
   }
 
-  /** Throws the error for an archive that could not be read. */
-  lost(cause: unknown): Promise<never> {
-    return this.#api.lost(cause);
+  /**
+   * Creates each placeholder unless its name is taken. Then writes Docker's state to the disk, so that no removed
+   * container returns after a power cut.
+   */
+  async leavePlaceholders(placeholders: readonly Placeholder[], { rootDirectory }: Engine): Promise<void> {
+    const lines = placeholders.map((each) => {
+      const options = `--name=${shellWord(each.name)} --label=${shellWord(placeholderLabel(each))} --network=none`;
+      const create = `docker create --pull=never ${options} ${PLACEHOLDER_IMAGE} 'run tsflannel spread'`;
+      return `${create} || docker container inspect ${shellWord(each.name)} || { ${IMPORT_EMPTY} ${PLACEHOLDER_IMAGE} && ${create}; } || exit`;
+    });
+    const script = [...lines, `sync -f ${shellWord(rootDirectory)} || sync`].join('\n');
+    await this.#require('keep Compose from starting the old data', script);
   }
 
-  async #pathStatus(id: string, path: string): Promise<Parsed<typeof pathStatus>> {
-    const response = await this.#api.send(archivePath(id, path), { method: 'HEAD', isSeparate: true });
-    const header = Buffer.from(String(response.resume().headers['x-docker-container-path-stat']), 'base64');
-    return (
-      unlessMalformed(() => pathStatus(parseJsonBytes(header, header.length))) ?? { mode: 0, linkTarget: '' }
-    );
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.closeOrigins();
+  }
+
+  async #pathsOf(origins: readonly string[]): Promise<readonly string[]> {
+    if (origins.some((origin) => !this.#paths.has(origin))) {
+      const volumes = await this.volumes();
+      for (const origin of origins) this.#paths.set(origin, hostPath(origin, volumes));
+    }
+    return origins.map((origin) => this.#paths.get(origin) ?? origin);
+  }
+
+  async #require(goal: string, script: string, signal?: AbortSignal): Promise<void> {
+    const result = await this.shell(script, signal);
+    if (result.code === 0) return;
+    const text = `Cannot ${goal} on ${this.destination}: ${reasonOf(result)}.`;
+    throw TsflannelError.of('docker-engine', EXIT.failed, text, 'Correct this.');
   }
 }

@@ -1,11 +1,12 @@
 /** Says what a pending move means for the next `spread`. Pure. */
 import { shortList } from '../../../lib/errors.ts';
+import type { PendingMove } from '../../../services/data/move-record.ts';
 import type { Facts } from '../facts.ts';
 import { type Conflict, localServices, rejectConflicts } from '../placement.ts';
 import { type Plan, planSpread } from '../plan.ts';
 import { keysOf } from '../project.ts';
 import { MOVING_GUIDE } from '../storage.ts';
-import type { PendingMove } from './record.ts';
+import { restoreCommand } from './way-back.ts';
 
 /** The environment variable that lets Compose run despite `GUARD_LINE`. Only the move sets it. */
 export const GUARD_VARIABLE = 'TSFLANNEL_MOVING';
@@ -19,6 +20,11 @@ export function isGuarded({ earlierOverride }: Facts): boolean {
 /** Whether Compose may have started the services on the moved data, which then counts as the current data. */
 export function isSettled(move: PendingMove, facts: Facts): boolean {
   return move.phase === 'installed' && !isGuarded(facts);
+}
+
+/** Whether a move still has to be completed or given up. */
+export function isUnfinished(move: PendingMove, facts: Facts): boolean {
+  return !move.isCancelled && !isSettled(move, facts);
 }
 
 export function servicesOf({ containers }: Pick<PendingMove, 'containers'>): readonly string[] {
@@ -37,10 +43,10 @@ export function unfinishedConflict(move: PendingMove): Conflict {
 }
 
 /** What the user has to confirm before a pending move is given up. */
-export function abandonmentRisk(move: PendingMove): string {
+export function abandonmentRisk(move: PendingMove, { placement }: Facts): string {
   const origins = shortList(move.parts.map(({ origin }) => origin));
   const data = origins === '' ? '' : ` ${move.host} still has the data, in ${origins}.`;
-  return `The unfinished move of ${shortList(servicesOf(move))} would be given up, and its staged copy deleted.${data} Start the service there yourself.`;
+  return `The unfinished move of ${shortList(servicesOf(move))} would be given up, and its staged copy deleted.${data} To start it there, run this in the project's directory:\n  on ${move.host}: ${restoreCommand(placement, move, 'up -d')}`;
 }
 
 /**
@@ -48,10 +54,10 @@ export function abandonmentRisk(move: PendingMove): string {
  * the plan gives the move up. Otherwise throws TsflannelError (exit 7), unless all data is already in place.
  */
 export function planDespite(move: PendingMove | null, facts: Facts): Plan {
-  if (move === null) return planSpread(facts);
+  if (move === null || move.isCancelled) return planSpread(facts);
   if (isSettled(move, facts)) return planSpread({ ...facts, incoming: incomingOf(move) });
   const local = keysOf(localServices(facts.placement));
   if (servicesOf(move).some((key) => local.includes(key))) rejectConflicts([unfinishedConflict(move)]);
   const plan = planSpread(facts);
-  return { ...plan, risks: [abandonmentRisk(move), ...plan.risks] };
+  return { ...plan, risks: [abandonmentRisk(move, facts), ...plan.risks] };
 }

@@ -1,41 +1,65 @@
 /** Sends requests to the API of another host's Docker, through `docker system dial-stdio` as `docker -H ssh://` does. */
 import { Agent, type IncomingMessage, request } from 'node:http';
-import type { Duplex } from 'node:stream';
-import { deadline } from '../../../lib/async/deadline.ts';
+import { Duplex, Writable } from 'node:stream';
+import { deadline, settlesWithin } from '../../../lib/async/deadline.ts';
 import { readBounded } from '../../../lib/async/read-bounded.ts';
 import { EXIT, messageOf, TsflannelError } from '../../../lib/errors.ts';
 import { openObject, type Parser, string } from '../../../lib/text/strict-json.ts';
+import type { Session } from '../session.ts';
 import type { Ssh } from './ssh.ts';
 
 const RESPONSE_BYTES_MAX: number = 32 << 20;
 const QUERY_TIMEOUT_MS = 120_000;
-/** The minor version of the API to use if possible. Later versions of the API rearrange the sizes of volumes. */
+/** How long a session may take to exit after its stream has closed. */
+const EXIT_WAIT_MS = 2_000;
+/** The minor version of the API to use if possible. */
 const PREFERRED_MINOR = 44;
 
 const versions = openObject({ ApiVersion: string, MinAPIVersion: string });
 
 export interface Call {
-  readonly method?: 'GET' | 'HEAD' | 'POST' | 'DELETE';
+  readonly method?: 'GET' | 'POST' | 'DELETE';
   /** Replaces the time limit of a query. */
   readonly signal?: AbortSignal;
-  /** Gives the request a session of its own, so that it neither delays nor, when it is aborted, disturbs the others. */
+  /** Gives the request a session of its own, so that it does not disturb the others when it is aborted. */
   readonly isSeparate?: boolean;
 }
 
 class SshAgent extends Agent {
+  /** The newest session, which tells why a request has failed. */
+  session: Session | undefined;
   readonly #ssh: Ssh;
 
   constructor(ssh: Ssh, keepAlive: boolean) {
-    super({ keepAlive, maxSockets: keepAlive ? 1 : Number.POSITIVE_INFINITY });
+    super({ keepAlive, maxSockets: 1 });
     this.#ssh = ssh;
   }
 
-  override createConnection(): Duplex {
-    // Stub the socket methods that Node's HTTP agent calls on a connection that it keeps alive.
-    const ignore = (): void => undefined;
-    const methods = { ref: ignore, unref: ignore, setKeepAlive: ignore, setTimeout: ignore };
-    return Object.assign(this.#ssh.connect(['docker', 'system', 'dial-stdio']), methods);
+  override createConnection(_: unknown, done?: (error: Error | null, stream: Duplex) => void): undefined {
+    this.#ssh.start(['docker', 'system', 'dial-stdio']).then(
+      (session) => {
+        this.session = session;
+        done?.(null, socketOf(session));
+      },
+      (error: Error) => done?.(error, new Duplex()),
+    );
   }
+}
+
+/** A session's input and output as one stream for Node's HTTP agent. Destroying the stream ends the session. */
+export function socketOf(session: Session): Duplex {
+  // Node closes the input of a process that has ended. That must not destroy the stream, whose output may be unread.
+  const input = new Writable({
+    write: (chunk, _, done) => session.input.write(chunk, () => done()),
+  }).on('close', () => session.input.end());
+  const stream = Duplex.from({ readable: session.output, writable: input });
+  // As with a socket, the end of the output closes the stream. A request on a half-open one would never get a response.
+  stream.allowHalfOpen = false;
+  stream.on('error', () => undefined); // a request reports it, and an idle stream has none
+  stream.on('close', () => void settlesWithin(session.ended, EXIT_WAIT_MS).then(session[Symbol.dispose]));
+  // Stub the socket methods that the agent calls on a connection that it keeps alive.
+  const ignore = (): void => undefined;
+  return Object.assign(stream, { ref: ignore, unref: ignore, setKeepAlive: ignore, setTimeout: ignore });
 }
 
 /**
@@ -44,20 +68,19 @@ class SshAgent extends Agent {
  */
 export class RemoteApi {
   readonly #ssh: Ssh;
-  /** The HTTP agent for ordinary requests. Its single SSH session stays open, which keeps the SSH login alive. */
-  readonly #shared: Agent;
-  readonly #separate: Agent;
+  /** The HTTP agent for ordinary requests, whose session stays open. */
+  readonly #shared: SshAgent;
   #prefix = '';
 
   constructor(ssh: Ssh) {
     this.#ssh = ssh;
     this.#shared = new SshAgent(ssh, true);
-    this.#separate = new SshAgent(ssh, false);
   }
 
   /** Logs in, and chooses the version of the API. */
-  async open(signal: AbortSignal): Promise<void> {
-    const { ApiVersion, MinAPIVersion } = await this.json('/version', versions, { signal });
+  async open(): Promise<void> {
+    await this.#ssh.logIn();
+    const { ApiVersion, MinAPIVersion } = await this.json('/version', versions);
     const minor = (version: string): number => Number(version.split('.')[1]);
     this.#prefix = `/v1.${Math.max(minor(MinAPIVersion), Math.min(minor(ApiVersion), PREFERRED_MINOR))}`;
   }
@@ -72,35 +95,21 @@ export class RemoteApi {
   }
 
   async text(path: string, call: Call = {}): Promise<string> {
-    return await this.#read(await this.send(path, call));
-  }
-
-  /** Returns a successful response, whose body the caller must read. */
-  async send(path: string, call: Call = {}): Promise<IncomingMessage> {
     const { method = 'GET', signal = deadline(QUERY_TIMEOUT_MS), isSeparate = false } = call;
-    const agent = isSeparate ? this.#separate : this.#shared;
+    const agent = isSeparate ? new SshAgent(this.#ssh, false) : this.#shared;
+    const lost = async (cause: unknown): Promise<never> => {
+      throw cause instanceof TsflannelError ? cause : await this.#ssh.failureOf(agent.session, cause);
+    };
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       request({ agent, method, signal, host: 'docker', path: this.#prefix + path }, resolve)
         .on('error', reject)
         .end();
-    }).catch((error: unknown) => this.lost(error));
-    const { statusCode = 0 } = response;
-    if (statusCode < 400) return response;
-    const body = await this.#read(response);
-    throw this.#rejection(/"message":"(.{1,500})"/.exec(body)?.[1] ?? `status ${statusCode} for ${path}`);
-  }
-
-  /** Throws the error for a connection that has failed. */
-  async lost(cause: unknown): Promise<never> {
-    throw await this.#ssh.failure(cause);
-  }
-
-  async #read(response: IncomingMessage): Promise<string> {
+    }).catch(lost);
     const tooLong = (): Error => new Error(`a response exceeds ${RESPONSE_BYTES_MAX >> 20} MiB`);
-    const body = await readBounded(response, RESPONSE_BYTES_MAX, tooLong).catch((error: unknown) =>
-      this.lost(error),
-    );
-    return body.toString();
+    const body = (await readBounded(response, RESPONSE_BYTES_MAX, tooLong).catch(lost)).toString();
+    const { statusCode = 0 } = response;
+    if (statusCode < 400) return body;
+    throw this.#rejection(/"message":"(.{1,500})"/.exec(body)?.[1] ?? `status ${statusCode} for ${path}`);
   }
 
   #rejection(reason: string): TsflannelError {

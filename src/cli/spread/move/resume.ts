@@ -1,29 +1,44 @@
-/** Decides whether the copy of an earlier attempt still has the newest data. Pure. */
+/** Decides whether a complete copy still has the newest data. */
+
+import type { OldContainer, Part, PendingMove } from '../../../services/data/move-record.ts';
 import type { Conflict } from '../placement.ts';
 import { MOVING_GUIDE } from '../storage.ts';
-import type { RemoteContainer } from './old-host.ts';
-import type { OldContainer, Part, PendingMove } from './record.ts';
+import type { Listing } from './listing.ts';
+import type { OldHost, RemoteContainer } from './old-host.ts';
 
 export function isUntouched({ id, startedAt }: OldContainer, now: RemoteContainer): boolean {
   return now.id === id && now.startedAt === startedAt && now.state === 'stopped';
 }
 
-/**
- * Whether nothing has run on a service's old data since it was copied. `containers` are the containers now on the old
- * host. `starts` has the ids of the service's containers that have started there since, including removed ones.
- */
-export function isStillCurrent(
-  { parts }: PendingMove,
-  old: OldContainer,
-  containers: readonly RemoteContainer[],
-  starts: readonly string[],
+/** Whether each of the old host's `containers` of the moving services is one that the move has stopped, and still is. */
+export function areUntouched(move: PendingMove, containers: readonly RemoteContainer[]): boolean {
+  return move.containers.every((old) =>
+    containers.every((now) => now.service !== old.service || isUntouched(old, now)),
+  );
+}
+
+/** Whether a part's data, as `listing` shows it now, is what was copied. A record of 1.3.0 has only the time of the stop. */
+export function isUnchanged(
+  { begunAt }: PendingMove,
+  { copy }: Part,
+  listing: Pick<Listing, 'fingerprint' | 'changedAt'>,
 ): boolean {
-  const present = containers.filter(({ service }) => service === old.service);
-  if (present.length > 0) return present.every((each) => isUntouched(old, each));
-  // A later container gets new anonymous volumes, so only the old container itself can have changed data in those.
-  const own = parts.filter(({ service }) => service === old.service);
-  const isOutOfReach = own.length > 0 && own.every(({ kind }) => kind === 'anonymous');
-  return isOutOfReach ? !starts.includes(old.id) : starts.length === 0;
+  return copy?.original === undefined ? listing.changedAt <= begunAt : listing.fingerprint === copy.original;
+}
+
+/**
+ * The first part whose data on the old host has changed since it was copied. Data that was deleted there does not count,
+ * because the copy is then all that is left.
+ */
+export async function changedPart(
+  oldHost: Pick<OldHost, 'existing' | 'list'>,
+  move: PendingMove,
+): Promise<Part | undefined> {
+  const listings = await oldHost.list(await oldHost.existing(move.parts.map(({ origin }) => origin)));
+  return move.parts.find((part) => {
+    const listing = listings.get(part.origin);
+    return listing !== undefined && !isUnchanged(move, part, listing);
+  });
 }
 
 /** Refuses to copy the new, empty anonymous volume of a recreated container in place of the one that has the data. */

@@ -1,12 +1,16 @@
-/** Runs commands on another host with the user's own `ssh`, all over one login. */
-import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
+/**
+ * Runs commands on another host with the user's own `ssh`, all over one login. An SSH server may take hours to notice a
+ * lost connection, so whatever could run that long ends by itself once this host's heartbeats stop.
+ */
+import { spawn } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
-import { Duplex, Writable } from 'node:stream';
-import { settlesWithin } from '../../../lib/async/deadline.ts';
+import { createInterface } from 'node:readline';
+import { Readable } from 'node:stream';
+import { deadline, untilAborted } from '../../../lib/async/deadline.ts';
 import { EXIT, messageOf, TsflannelError } from '../../../lib/errors.ts';
 import { shellWord } from '../../../lib/text/shell-word.ts';
-import { whyUnavailable } from '../../../linux/tools.ts';
 import type { Environment } from '../../options.ts';
+import { type Exit, reasonOf, runScript, type Session, type Shell, sessionOf } from '../session.ts';
 
 const OPTIONS: readonly string[] = [
   // The first session logs in, and the others share its connection. After a loss, the next session logs in again.
@@ -23,11 +27,17 @@ const OPTIONS: readonly string[] = [
   'RequestTTY=no',
   'RemoteCommand=none',
 ];
-const COMMAND_TIMEOUT_MS = 60_000;
-const OUTPUT_BYTES_MAX: number = 1 << 20;
-const REASON_LENGTH_MAX = 500;
+/** The time limit of the login, which is long enough to type a password. */
+const LOGIN_TIMEOUT_MS = 300_000;
 /** How long to wait, after its stream has ended, for a session to exit and print the reason. */
 const EXIT_WAIT_MS = 2_000;
+const SSH_FAILED = 255;
+const HEARTBEAT_MS = 5_000;
+/** A line that each session prints first. What comes before it is the output of a login script. */
+const MARKER = 'tsflannel-output-follows';
+
+/** A script that waits until the heartbeats of `hold` have ended, or have been missing for 40 seconds. */
+export const AWAIT_SILENCE = 'while [ -n "$(timeout 40 head -c 1)" ]; do :; done';
 
 export class Ssh implements Disposable {
   readonly destination: string;
@@ -35,10 +45,9 @@ export class Ssh implements Disposable {
   readonly #isInteractive: boolean;
   /** The directory of the control socket. It is not in TMPDIR, which may be too long for the path of a socket. */
   readonly #directory = mkdtempSync('/tmp/tsflannel-ssh-');
-  readonly #sessions = new Set<ChildProcessWithoutNullStreams>();
-  /** The end of what the sessions of `connect` have printed to standard error. */
-  #complaint = '';
-  #lastEnd: Promise<unknown> = Promise.resolve();
+  readonly #sessions = new Set<Session>();
+  /** The id of a process on the other host that runs as long as the connection lasts. */
+  #sentinel: Promise<string> | undefined;
 
   constructor(destination: string, environment: Environment, isInteractive: boolean) {
     this.destination = destination;
@@ -46,55 +55,73 @@ export class Ssh implements Disposable {
     this.#isInteractive = isInteractive;
   }
 
-  /** Starts a command, and returns its input and output as one stream. Destroying the stream ends the session. */
-  connect(words: readonly string[]): Duplex {
-    const session = this.#start(words.map(shellWord).join(' '));
-    const complain = (text: string): void => {
-      this.#complaint = (this.#complaint + text).slice(-REASON_LENGTH_MAX);
-    };
-    this.#complaint = '';
-    session.stderr.setEncoding('utf8').on('data', complain);
-    session.on('error', (error) => complain(messageOf(whyUnavailable('ssh', error) ?? error)));
-    const ended = new Promise((resolve) => session.on('close', resolve));
-    this.#lastEnd = ended;
-    // Node closes the input of a process that has ended. That must not destroy the stream, whose output may be unread.
-    const input = new Writable({
-      write: (chunk, _, done) => session.stdin.write(chunk, () => done()),
-    }).on('close', () => session.stdin.end());
-    const stream = Duplex.from({ readable: session.stdout, writable: input });
-    // As with a socket, the end of the output closes the stream. A request on a half-open one would never get a response.
-    stream.allowHalfOpen = false;
-    return stream.on('close', () => void settlesWithin(ended, EXIT_WAIT_MS).then(() => session.kill()));
+  /** Starts a command, which is killed if the connection is lost. Throws TsflannelError (exit 1) if the login fails. */
+  async start(words: readonly string[]): Promise<Session> {
+    const watch = `while sleep 2; kill -0 $$; do kill -0 ${await this.logIn()} || kill -9 $$; done`;
+    return this.#spawn(`(${watch}) >/dev/null 2>&1 & exec ${words.map(shellWord).join(' ')}`);
   }
 
-  /** Runs a shell command line and returns its output, even if it fails. For information that is optional to a move. */
-  async tryRun(line: string): Promise<string> {
-    const session = this.#start(line);
-    let output = '';
-    session.stdout.setEncoding('utf8').on('data', (text: string) => {
-      if (output.length < OUTPUT_BYTES_MAX) output += text;
+  /** Runs a script that ends by itself. Throws TsflannelError (exit 1) if the connection fails. */
+  readonly shell: Shell = async (script, signal) => {
+    await this.logIn();
+    const result = await runScript(this.#spawn('exec sh'), script, signal);
+    if (result.code === SSH_FAILED) throw this.failure(result);
+    return result;
+  };
+
+  /**
+   * Starts a one-line script that prints a line once it is ready, and then runs `AWAIT_SILENCE`. Ending the session's
+   * input ends that wait. `line` is null if the script has ended first, or the signal has aborted.
+   */
+  async hold(script: string, signal: AbortSignal): Promise<Session & { readonly line: string | null }> {
+    const session = this.#spawn(script);
+    const timer = setInterval(() => session.input.writable && session.input.write('.'), HEARTBEAT_MS);
+    void session.ended.then(() => clearInterval(timer));
+    const first = new Promise<string | null>((resolve) => {
+      const lines = createInterface({ input: session.output });
+      lines.once('line', resolve).once('close', () => resolve(null));
     });
-    session.stderr.resume();
-    session.stdin.end();
-    const ended = new Promise((resolve) => session.on('error', resolve).on('close', resolve));
-    if (!(await settlesWithin(ended, COMMAND_TIMEOUT_MS))) session.kill();
-    return output;
+    return { ...session, line: (await untilAborted(first, signal)) ?? null };
   }
 
-  /** The error for a stream of `connect` that has failed, with the reason that `ssh` or the command gave. */
-  async failure(cause: unknown): Promise<TsflannelError> {
-    await settlesWithin(this.#lastEnd, EXIT_WAIT_MS);
-    const reason = this.#complaint.trim().split(/\r?\n/).at(-1) || messageOf(cause);
-    const text = `Cannot reach Docker on ${this.destination} over SSH: ${reason.replace(/\.$/, '')}.`;
+  /** Logs in unless the connection is open. Throws TsflannelError (exit 1). */
+  logIn(): Promise<string> {
+    this.#sentinel ??= this.#startSentinel();
+    return this.#sentinel;
+  }
+
+  /** Whether a session has ended because `ssh` has failed, and not its command. */
+  isLost({ code }: Exit): boolean {
+    return code === SSH_FAILED;
+  }
+
+  /** The error for a session that has failed, with the reason that `ssh` or the command gave. */
+  failure(exit: Exit): TsflannelError {
+    const reason =
+      this.isLost(exit) && exit.complaint.trim() === '' ? 'the connection was lost' : reasonOf(exit);
+    const text = `Cannot reach Docker on ${this.destination} over SSH: ${reason}.`;
     return TsflannelError.of('move-failed', EXIT.failed, text, this.#adviceFor(reason));
   }
 
+  /** Like `failure`, for a session whose stream has failed with `cause`. */
+  async failureOf(session: Session | undefined, cause: unknown): Promise<TsflannelError> {
+    const exit = session && (await untilAborted(session.ended, deadline(EXIT_WAIT_MS)));
+    return this.failure(exit?.code ? exit : { code: null, complaint: exit?.complaint || messageOf(cause) });
+  }
+
   [Symbol.dispose](): void {
-    for (const session of this.#sessions) {
-      session.kill();
-      for (const stream of [session.stdin, session.stdout, session.stderr]) stream.destroy();
-    }
+    for (const session of this.#sessions) session[Symbol.dispose]();
     rmSync(this.#directory, { recursive: true, force: true });
+  }
+
+  async #startSentinel(): Promise<string> {
+    const session = await this.hold(`echo $$; ${AWAIT_SILENCE}`, deadline(LOGIN_TIMEOUT_MS));
+    void session.ended.then(() => {
+      this.#sentinel = undefined;
+    });
+    if (session.line !== null && /^\d+$/.test(session.line)) return session.line;
+    using _ = session;
+    throw await this.failureOf(session, 'the login has started no shell');
   }
 
   #adviceFor(reason: string): string {
@@ -104,13 +131,35 @@ export class Ssh implements Disposable {
     return `Make sure that "ssh ${this.destination} docker version" works for root on this host.`;
   }
 
-  #start(line: string): ChildProcessWithoutNullStreams {
+  #spawn(script: string): Session {
     const options = [...OPTIONS, `ControlPath=${this.#directory}/control`];
     if (!this.#isInteractive) options.push('BatchMode=yes');
+    const line = `exec sh -c ${shellWord(`echo ${MARKER}; ${script}`)}`;
     const args = [...options.flatMap((option) => ['-o', option]), '--', this.destination, line];
-    const session = spawn('ssh', args, { env: this.#environment });
+    const raw = sessionOf(spawn('ssh', args, { env: this.#environment }));
+    const session = { ...raw, output: Readable.from(afterMarker(raw.output), { objectMode: false }) };
     this.#sessions.add(session);
-    session.stdin.on('error', () => undefined); // the end of the output reports it
-    return session.on('close', () => this.#sessions.delete(session));
+    void session.ended.then(() => this.#sessions.delete(session));
+    return session;
+  }
+}
+
+/** The output that follows MARKER. It ends without an error if the session is killed, because the exit reports that. */
+async function* afterMarker(output: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
+  const marker = `${MARKER}\n`;
+  let skipped: Buffer | null = Buffer.alloc(0);
+  try {
+    for await (const chunk of output) {
+      if (skipped === null) {
+        yield chunk;
+        continue;
+      }
+      const seen: Buffer = Buffer.concat([skipped.subarray(-marker.length), chunk]);
+      const start = seen.indexOf(marker);
+      skipped = start < 0 ? seen : null;
+      if (start >= 0) yield seen.subarray(start + marker.length);
+    }
+  } catch {
+    return;
   }
 }

@@ -3,11 +3,12 @@
  * destination, or a separate volume. Each is on its destination's file system, so that one rename puts the copy in
  * place. A move deletes no data outside its staging directories.
  */
-import { chmod, lstat, utimes } from 'node:fs/promises';
+import { chmod, lstat, mkdir, utimes } from 'node:fs/promises';
+import { basename, join } from 'node:path';
 import { createDirectory } from '../../../lib/files/directory.ts';
 import { runTool } from '../../../linux/tools.ts';
+import { type Part, type PendingMove, writePendingMove } from '../../../services/data/move-record.ts';
 import type { Docker } from '../docker.ts';
-import { type Part, type PendingMove, writePendingMove } from './record.ts';
 
 /** A shift of the modification time that is large enough for the resolution of every file system. */
 const TIME_SHIFT_MS = 2_000;
@@ -17,6 +18,13 @@ export async function provideStaging(docker: Docker, { kind, staging }: Part): P
   if (kind === 'directory') await createDirectory(staging, 0o755);
   const path = kind === 'directory' ? staging : await docker.createVolume(staging);
   await chmod(path, 0o700);
+  return path;
+}
+
+/** Creates the directory for a part's copy in its staging directory unless it exists, and returns its path. */
+export async function provideCopyDirectory(docker: Docker, part: Part): Promise<string> {
+  const path = join(await provideStaging(docker, part), basename(part.target));
+  await mkdir(path, { recursive: true });
   return path;
 }
 

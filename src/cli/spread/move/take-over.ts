@@ -1,52 +1,97 @@
-/** The steps of a move on the old host: stop the containers, copy their data, and remove them. */
+/** The steps of a move on the old host: copy the data, stop the containers, copy the rest, and remove them. */
 import { deadline } from '../../../lib/async/deadline.ts';
 import { pollUntil } from '../../../lib/async/poll.ts';
 import { EXIT, messageOf, shortList, TsflannelError } from '../../../lib/errors.ts';
+import type { OldContainer } from '../../../services/data/move-record.ts';
 import { DEFAULT_WAIT_MS } from '../../options.ts';
 import { rejectConflicts } from '../placement.ts';
-import { type Mover, type Source, writerConflicts } from './check.ts';
-import { copyParts, type StagedPart } from './copy.ts';
+import { runStopHooks } from '../stop-hooks.ts';
+import { sourceText } from '../storage.ts';
+import type { Mover, Source } from './check.ts';
+import { Copier, type StagedPart } from './copy.ts';
 import { requireUnusedDestinations } from './install.ts';
 import type { Journal } from './journal.ts';
+import { keptImage, type RemoteContainer } from './old-host.ts';
+import { writerConflicts } from './origins.ts';
 import { servicesOf } from './pending.ts';
-import type { OldContainer } from './record.ts';
-import { isUntouched } from './resume.ts';
-import { discardStaging, provideStaging } from './staging.ts';
+import { changedPart, isUntouched } from './resume.ts';
+import { provideCopyDirectory } from './staging.ts';
 
 const KILLED_EXIT_CODE = 137;
 /** How long to wait for this host's agent to list the old containers as stopped, which normally takes two seconds. */
 const STOP_SEEN_MS = 15_000;
 const POLL_MS = 200;
 
-/**
- * Stops the old containers, and brings the move to the phase `copied`. If that fails or is interrupted, it starts them
- * again, and throws a TsflannelError that says how things stand.
- */
-export async function stopAndCopy(run: Mover, journal: Journal): Promise<void> {
-  using interruption = listenForSignals();
+type Taker = Pick<Mover, 'context' | 'docker' | 'oldHost'>;
+
+/** How far the stop of the old containers has come, for a rollback. */
+interface Stops {
+  /** Whether a container may have been stopped, by this attempt or an earlier one. */
+  hasBegun: boolean;
   /** The containers whose stop request has not returned. Docker still stops them even if the connection is lost. */
-  const stopping = new Set<OldContainer>();
+  readonly open: Set<OldContainer>;
+}
+
+/**
+ * Copies the data, stops the old containers, and brings the move to the phase `copied`. `present` are those containers
+ * as the checks have found them. If that fails or is interrupted, it starts them again, and throws a TsflannelError that
+ * says how things stand.
+ */
+export async function copyAndStop(
+  run: Taker,
+  journal: Journal,
+  present: readonly RemoteContainer[],
+): Promise<void> {
+  const { context, docker, oldHost } = run;
+  using interruption = listenForSignals();
+  const { signal } = interruption;
+  const running = present.filter(({ state }) => state !== 'stopped').map(({ id }) => id);
+  const isDown = journal.move.containers.some(({ id, wasRunning }) => wasRunning && !running.includes(id));
+  const stops: Stops = { hasBegun: isDown, open: new Set() };
   try {
     await journal.update({});
     const staged: StagedPart[] = [];
     for (const part of journal.move.parts)
-      staged.push({ part, path: await provideStaging(run.docker, part) });
-
-    const containers: OldContainer[] = [];
-    for (const container of journal.move.containers) {
-      stopping.add(container);
-      containers.push(await stop(run, journal.move.host, container, interruption.signal));
-      stopping.delete(container);
+      staged.push({ part, path: await provideCopyDirectory(docker, part) });
+    const copier = new Copier(context, oldHost, staged, signal);
+    await oldHost.closeOrigins();
+    if (running.length > 0) {
+      await copier.copyLive();
+      // The copy may have taken hours, in which other containers may have come.
+      rejectConflicts(await writerConflicts(oldHost, journal.move));
+      await requireUnusedDestinations(journal);
     }
-    const { now: begunAt } = await run.oldHost.engine();
-    const parts = await copyParts(run, journal.move, staged, interruption.signal);
+
+    const stopped: RemoteContainer[] = [];
+    const containers: OldContainer[] = [];
+    for (const old of journal.move.containers) {
+      const now = await stop(run, journal, old, stops, signal);
+      // A container that has restarted may have mounted another directory under the same path.
+      if (now.startedAt !== old.startedAt) await oldHost.closeOrigins();
+      stopped.push(now);
+      containers.push({ ...old, startedAt: now.startedAt });
+    }
+    const { now: begunAt } = await oldHost.engine();
+    const copying = copier.finish();
+    const keeping = keepFiles(run, stopped, signal);
+    // A rollback must not begin while either still runs.
+    await Promise.allSettled([copying, keeping]);
+    const [parts] = await Promise.all([copying, keeping]);
     await journal.update({ phase: 'copied', begunAt, containers, parts });
     await requireCurrentCopy(run, journal, containers);
-    interruption.signal.throwIfAborted();
+    signal.throwIfAborted();
   } catch (error) {
-    const cause = interruption.signal.aborted ? moveError('The move was interrupted.') : error;
-    throw withOutcome(cause, await rollBack(run, journal, stopping));
+    const cause = signal.aborted ? moveError('The move was interrupted.') : error;
+    throw withOutcome(cause, await rollBack(run, journal, stops));
   }
+}
+
+async function keepFiles(
+  { oldHost }: Taker,
+  containers: readonly RemoteContainer[],
+  signal: AbortSignal,
+): Promise<void> {
+  for (const container of containers) await oldHost.keepFiles(container, signal);
 }
 
 /**
@@ -63,20 +108,31 @@ function listenForSignals(): Disposable & { readonly signal: AbortSignal } {
   };
 }
 
+/** Stops an old container as Compose would, and describes it. */
 async function stop(
-  { context, oldHost }: Mover,
-  host: string,
+  { context, oldHost }: Taker,
+  { move, plan }: Journal,
   old: OldContainer,
+  stops: Stops,
   signal: AbortSignal,
-): Promise<OldContainer> {
-  if (old.wasRunning) context.output.remark(`Stopping ${old.name} on ${host}`);
+): Promise<RemoteContainer> {
+  const { state } = await oldHost.container(old.id);
+  const service = plan.placement.services.find(({ key }) => key === old.service);
+  signal.throwIfAborted();
+  if (state !== 'stopped') context.output.remark(`Stopping ${old.name} on ${move.host}`);
+  // A hook may shut the service down.
+  stops.hasBegun = true;
+  if (state === 'running' && service !== undefined)
+    await runStopHooks(oldHost.shell, service, old.name, signal);
+  stops.open.add(old);
   await oldHost.stop(old.id, signal);
-  const { startedAt, exitCode } = await oldHost.container(old.id);
-  if (old.wasRunning && exitCode === KILLED_EXIT_CODE)
+  stops.open.delete(old);
+  const stopped = await oldHost.container(old.id);
+  if (old.wasRunning && stopped.exitCode === KILLED_EXIT_CODE)
     context.output.remark(
       `${old.name} did not stop within its stop_grace_period, and was killed. Its data is as after a crash.`,
     );
-  return { ...old, startedAt };
+  return stopped;
 }
 
 /**
@@ -84,19 +140,25 @@ async function stop(
  * destination.
  */
 export async function requireCurrentCopy(
-  run: Mover,
+  run: Taker,
   journal: Journal,
   containers: readonly OldContainer[],
 ): Promise<void> {
   const { move } = journal;
   await requireUntouched(run, move.host, containers);
   const [writers, isSeenStopped] = await Promise.all([
-    writerConflicts(run, move),
+    writerConflicts(run.oldHost, move),
     pollUntil(() => areListedAsStopped(run, containers), deadline(STOP_SEEN_MS), POLL_MS),
     requireUnusedDestinations(journal),
   ]);
+  // This comes after the search for writers, so that it finds the writes of one that has just ended.
+  const changed = await changedPart(run.oldHost, move);
   await requireUntouched(run, move.host, containers);
   rejectConflicts(writers);
+  if (changed !== undefined)
+    throw moveError(
+      `Something has written to ${sourceText(changed.origin)} on ${move.host} after the service had stopped, so the copy is outdated.`,
+    );
   // If SSH has reached a clone of the old host, the container ids match, but the real containers are still running.
   if (!isSeenStopped)
     throw moveError(
@@ -106,7 +168,7 @@ export async function requireCurrentCopy(
 }
 
 async function requireUntouched(
-  { oldHost }: Mover,
+  { oldHost }: Taker,
   host: string,
   containers: readonly OldContainer[],
 ): Promise<void> {
@@ -115,7 +177,7 @@ async function requireUntouched(
       throw moveError(`${old.name} was started on ${host} during the move, so the copy is outdated.`);
 }
 
-async function areListedAsStopped({ context }: Mover, containers: readonly OldContainer[]): Promise<boolean> {
+async function areListedAsStopped({ context }: Taker, containers: readonly OldContainer[]): Promise<boolean> {
   const listed = await context.ask('applications', { withConnections: false }, DEFAULT_WAIT_MS);
   return !listed.containers.some(
     ({ id, state, stale }) =>
@@ -123,59 +185,56 @@ async function areListedAsStopped({ context }: Mover, containers: readonly OldCo
   );
 }
 
-/** Removes the old containers that are left, and makes sure that they stay away. From here on, the move can only go forward. */
+/** Removes the old containers that are left, and puts placeholders under their names. From here on, the move can only go forward. */
 export async function removeOldContainers(
-  { context, oldHost }: Mover,
+  { context, oldHost }: Taker,
   { plan, move }: Journal,
   source: Source,
   containers: readonly OldContainer[],
 ): Promise<void> {
   for (const { id, name } of containers) {
     await oldHost.remove(id);
-    context.output.remark(`Removed ${name} on ${source.host}.`);
+    context.output.remark(
+      `Removed ${name} on ${source.host}, which keeps its own files in the image ${keptImage({ id, name })}.`,
+    );
   }
-  await oldHost.flush(source.engine);
-  // List the containers again, because `flush` never reports a failure. If the old host lost power before the flush,
-  // this request fails or finds a removed container again.
+  const { name: project, thisHost: host } = plan.placement;
+  const placeholders = move.containers.map(({ name, service }) => ({ name, project, service, host }));
+  await oldHost.leavePlaceholders(placeholders, source.engine);
+  // If the old host has lost power before that was on its disk, a removed container is there again.
   const present = await oldHost.containers(plan.placement.name);
   const returned = present.find(({ service }) => servicesOf(move).includes(service));
   if (returned !== undefined)
     throw moveError(`${returned.name} has returned on ${source.host}, so the copy may be outdated.`);
 }
 
-/**
- * Starts the old containers again, and discards the copy. Returns the text that tells the user the resulting state and
- * what to do next.
- */
-async function rollBack(
-  { docker, oldHost }: Mover,
-  journal: Journal,
-  stopping: ReadonlySet<OldContainer>,
-): Promise<Outcome> {
-  const { host, containers, parts, phase } = journal.move;
+/** Starts the old containers again. Returns the text that tells the user the resulting state and what to do next. */
+async function rollBack({ oldHost }: Taker, journal: Journal, stops: Stops): Promise<Outcome> {
+  const { host, containers, phase } = journal.move;
   const running = containers.filter(({ wasRunning }) => wasRunning).toReversed();
   const names = running.map(({ name }) => name);
   const ignore = (): void => undefined; // the next attempt cleans up, and the first error matters more
   const restart = async (): Promise<void> => {
-    for (const { id } of stopping) await oldHost.stop(id, new AbortController().signal);
+    for (const { id } of stops.open) await oldHost.stop(id, new AbortController().signal);
     for (const { id } of running) await oldHost.start(id);
   };
   try {
     // Tries twice, because the first request may go to the SSH session that Ctrl-C or the failure has ended.
-    await restart().catch(restart);
+    if (stops.hasBegun) await restart().catch(restart);
   } catch {
-    if (phase === 'copying') await discardStaging(docker, parts).catch(ignore);
+    if (phase === 'copying') await journal.discardIfFull().catch(ignore);
     return {
       text: `${shortList(names)} may be stopped on ${host}, which still has all data.`,
       fix: `Repeat the command to complete the move. Until then, "docker start ${names.join(' ')}" on ${host} ends the downtime.`,
     };
   }
   await journal.cancel().catch(ignore);
-  const state =
-    names.length === 0
-      ? 'Nothing has moved.'
-      : `Nothing has moved, and ${shortList(names)} runs on ${host} again.`;
-  return { text: state, fix: 'Repeat the command to try again.' };
+  if (stops.hasBegun) await oldHost.discardFiles(containers).catch(ignore);
+  const state = stops.hasBegun ? `runs on ${host} again` : `was not stopped on ${host}`;
+  return {
+    text: names.length === 0 ? 'Nothing has moved.' : `Nothing has moved, and ${shortList(names)} ${state}.`,
+    fix: 'Repeat the command to try again.',
+  };
 }
 
 export interface Outcome {

@@ -1,5 +1,6 @@
 /** What a move tells the user before and after. Pure. */
 import { shortList } from '../../../lib/errors.ts';
+import type { Part } from '../../../services/data/move-record.ts';
 import { byteSize, table } from '../../text/format.ts';
 import { creationCommand, projectContainers, type Replacement } from '../networks.ts';
 import { removalCommand } from '../orphans.ts';
@@ -7,15 +8,13 @@ import type { Plan } from '../plan.ts';
 import { hasData, sourceText } from '../storage.ts';
 import type { Move } from './check.ts';
 import { servicesOf } from './pending.ts';
-import type { Part } from './record.ts';
 
 /**
  * The closing advice of a command that has moved nothing. An earlier command may have moved the data, and been killed
  * before it printed its own advice.
  */
 export const REMINDER: string =
-  'Unless you have done so, run the same placement without --data-from on the other hosts, or "tsflannel spread --leave" on one that it no longer names. ' +
-  'Until then, "docker compose up" on a former host would start the old data.';
+  'Unless you have done so, run the same placement without --data-from on the other hosts, or "tsflannel spread --leave" on one that it no longer names.';
 
 /** The parts of the move whose destination already has data. That older data is kept under another name. */
 function displacing({ storage }: Plan, { record }: Move): readonly Part[] {
@@ -66,9 +65,9 @@ export function moveRisks(plan: Plan, { record, source }: Move): readonly string
     ];
   if (record.phase !== 'copying')
     return [
-      `Service ${services} would start here on the copy that an earlier attempt has made. Do not continue if it has run on ${host} since.`,
+      `Service ${services} would start here on the copy that an earlier attempt has made. Nothing has written to its data on ${host} since.`,
     ];
-  const moved = `Service ${services} would be down while it moves here. Its container on ${host} would be removed, and its data there kept.`;
+  const moved = `Service ${services} would be copied here, and be down for the last pass. Its container on ${host} would be removed, and its data there kept.`;
   const creations = delegatedNetworks(plan).map(
     (network) =>
       `This host is a learner, so "${creationCommand(network)}" would be run on ${host}, with sudo if necessary.`,
@@ -94,6 +93,13 @@ function cutOffLines(
   return [
     `Clients on ${host} (${names}) are cut off from ${shortList(moved)} until you run "tsflannel spread" there.`,
   ];
+}
+
+/** How to go on if the moved services do not work. Before a project's first `spread`, they cannot reach the old host's. */
+export function onwardStep({ placement, words }: Plan, { record: { host } }: Move): string {
+  const step = 'To go on here, correct this and repeat the command.';
+  if (!placement.hosts.includes(host)) return step;
+  return `${step} If a service on ${host} is needed, first run "tsflannel spread ${words.join(' ')} --yes" there.`;
 }
 
 /** The last lines: what the user has to run on the other hosts. */
@@ -124,7 +130,7 @@ export function nextSteps(plan: Plan, { record, source }: Move): string {
     ...(source === null
       ? []
       : [
-          `Until you have run the command below on ${host}, "docker compose up" there would start the old data.`,
+          `Until you have run the command below on ${host}, "docker compose up" fails there, so that it does not start the old data.`,
         ]),
     ...(steps.length === 0 ? [] : ["Now run this in the project's directory:"]),
     ...steps.map(([where, line]) => `  on ${where}: ${line}`),

@@ -1,11 +1,11 @@
 /** Finds the other containers that would disturb a move, on the old host and on the new one. Pure. */
 import { shortList } from '../../../lib/errors.ts';
 import { isSystemPath } from '../../../runtime/containers/data-mounts.ts';
+import type { PendingMove } from '../../../services/data/move-record.ts';
 import type { ComposeContainer, Volume } from '../docker.ts';
 import { removalCommand } from '../orphans.ts';
 import type { Conflict } from '../placement.ts';
 import { boundPath, MOVING_GUIDE, overlap, sourceText } from '../storage.ts';
-import type { PendingMove } from './record.ts';
 
 /** A container's mount, by its path on the host. */
 export interface Use {

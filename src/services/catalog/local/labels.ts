@@ -3,6 +3,7 @@
 import {
   ALLOW_FROM_LABEL,
   DNS_LABEL,
+  MOVED_LABEL,
   PREFER_LOCAL_LABEL,
   SERVICE_LABEL,
   SHARED_SERVICE_LABEL,
@@ -54,6 +55,7 @@ const VALUE_RULES: ReadonlyMap<string, ValueRule | null> = new Map([
   [PREFER_LOCAL_LABEL, BOOLEAN],
   [VOLUME_LABEL, { accepts: (value) => value === 'per-host', expected: 'per-host' }],
   [SPREAD_LABEL, BOOLEAN],
+  [MOVED_LABEL, null],
   [ALLOW_FROM_LABEL, null],
 ]);
 const PREFIX = 'io.tsflannel.';

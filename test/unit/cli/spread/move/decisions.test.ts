@@ -11,17 +11,22 @@ import {
   sourceConflicts,
   withoutOldContainers,
 } from '../../../../../src/cli/spread/move/arrivals.ts';
-import { type Mover, resumeMove } from '../../../../../src/cli/spread/move/check.ts';
-import type { Site } from '../../../../../src/cli/spread/move/destinations.ts';
+import { resumeMove } from '../../../../../src/cli/spread/move/check.ts';
+import {
+  mountObstacle,
+  partsOf,
+  pathsIn,
+  type Site,
+} from '../../../../../src/cli/spread/move/destinations.ts';
 import { otherMounts, pairConflicts, pairsOf } from '../../../../../src/cli/spread/move/mounts.ts';
-import type { RemoteContainer } from '../../../../../src/cli/spread/move/old-host.ts';
+import type { OldHost, RemoteContainer } from '../../../../../src/cli/spread/move/old-host.ts';
 import { GUARD_LINE, planDespite } from '../../../../../src/cli/spread/move/pending.ts';
 import { prerequisiteConflicts } from '../../../../../src/cli/spread/move/prerequisites.ts';
-import type { Part, PendingMove } from '../../../../../src/cli/spread/move/record.ts';
-import { isStillCurrent, replacedVolumeConflicts } from '../../../../../src/cli/spread/move/resume.ts';
+import { areUntouched, replacedVolumeConflicts } from '../../../../../src/cli/spread/move/resume.ts';
 import { userConflict, writerConflict } from '../../../../../src/cli/spread/move/uses.ts';
 import { planSpread } from '../../../../../src/cli/spread/plan.ts';
-import { dbOn, factsOf, localContainer, mount, type Sample } from '../samples.ts';
+import type { Part, PendingMove } from '../../../../../src/services/data/move-record.ts';
+import { dbOn, factsOf, localContainer, mount, planOf, type Sample } from '../samples.ts';
 
 const VOLUME: ContainerMount = { type: 'volume', source: 'shop_data', target: '/data', isWritable: true };
 const bind = (source: string, more = {}): ContainerMount => ({ ...VOLUME, type: 'bind', source, ...more });
@@ -41,7 +46,10 @@ function old(
   return {
     ...localContainer(service, { mounts }),
     id: service,
-    startedAt: 'noon',
+    imageId: '',
+    imageName: '',
+    variables: [],
+    labels: [],
     imageVolumes: [],
     ...more,
   };
@@ -92,14 +100,47 @@ describe('mounts', () => {
     ['plugin rexray', { volume: { driver: 'rexray' } }, [VOLUME], {}],
     ['plugin rexray', {}, [VOLUME], { Driver: 'rexray' }],
     ['volume with options', {}, [VOLUME], { Options: { type: 'ext4', device: '/dev/sdb' } }],
-    ['outside the project', {}, [VOLUME], { Options: { o: 'bind', device: '/mnt/pg' } }],
-    ['outside the project', { db: mount('/srv/shop-pg') }, [bind('/srv/shop-pg')], {}],
-    ["project's directory itself", { db: mount('/srv/shop') }, [bind('/srv/shop')], {}],
+    ["holds the project's directory", { db: mount('/srv/shop') }, [bind('/srv/shop')], {}],
+    ["holds the project's directory", { db: mount('/srv') }, [bind('/srv')], {}],
     ['subpath', {}, [{ ...VOLUME, subpath: 'pg' }], {}],
-    ['nested', {}, [VOLUME, bind('/srv/shop/pg.conf', { target: '/data/pg.conf', isWritable: false })], {}],
     ['no mount for it at /more', {}, [VOLUME, bind('/srv/shop/more', { target: '/more' })], {}],
   ])('are refused with "%s"', (reason, sample, mounts, settings) => {
     expect(decide(sample, [old('db', mounts)], [volume(settings)]).refusal).toContain(reason);
+  });
+
+  test('are copied once if one lies in the other, into the staging directory of an earlier attempt', async () => {
+    const entry = (source: string, target: string): object => ({ type: 'bind', source, target });
+    const db = { volumes: [entry('/opt/shop/pg/wal', '/wal'), entry('/opt/shop/pg', '/data')] };
+    const facts = factsOf({ ...ARRIVING, db });
+    const partsFrom = (wal: string, earlier: readonly Part[] = []): Promise<readonly Part[]> => {
+      const container = old('db', [bind('/srv/shop/pg'), bind(wal, { target: '/wal' })]);
+      const pairs = pairsOf(facts, arrivalsOf(arrivingServices(facts, []), [container]));
+      return partsOf('shop', pairs, `${earlier.length}`, earlier);
+    };
+    const parts = await partsFrom('/srv/shop/pg/wal');
+    expect(parts).toMatchObject([{ target: '/data', sources: ['/opt/shop/pg/wal', '/opt/shop/pg'] }]);
+    expect(await partsFrom('/srv/shop/pg/other', parts)).toMatchObject([
+      { staging: '/opt/shop/pg/.wal.moving-1' },
+      { staging: '/opt/shop/.pg.moving-0' },
+    ]);
+  });
+
+  test.each([
+    ['/mnt/my disk', false, '/mnt/my disk is a mount point in /etc/fstab'],
+    ['/mnt/my disk/pg', true, '/mnt/my disk is a mount point in /etc/fstab'],
+    ['/mnt/my disk/pg', false, undefined],
+    ['/srv', true, '/srv/data is a mount point'],
+    ['/srv/data/pg', true, undefined],
+    ['/old/pg', true, undefined],
+  ])('at %s, outside the project: %s, meet the obstacle "%s"', (path, isOutside, reason) => {
+    const fstab =
+      ' # /dev/a /old ext4\n/dev/b\t/mnt/my\\040disk/  ext4\n/dev/c /srv/data xfs\n/dev/d none swap\n';
+    const obstacle = mountObstacle(
+      path,
+      { mounted: ['/', '/srv/data'], listed: pathsIn(fstab, 1) },
+      isOutside,
+    );
+    expect(obstacle?.split(',')[0]).toBe(reason);
   });
 
   test('on a file server stay behind, while their service moves', () => {
@@ -222,22 +263,24 @@ describe('a pending move', () => {
   const stopped = (more = {}) => [old('db', [], { state: 'stopped', ...more })];
 
   test.each([
-    ['is untouched', true, move, stopped(), []],
-    ['is gone', true, move, [], []],
-    ['runs', false, move, stopped({ state: 'running' }), []],
-    ['has run again', false, move, stopped({ startedAt: 'night' }), []],
-    ['was recreated', false, move, stopped({ id: 'new' }), []],
-    ['was recreated, has run, and is gone', false, move, [], ['new']],
-    ['was recreated without its anonymous volume, and is gone', true, anonymous, [], ['new']],
-    ['has run on its anonymous volume, and is gone', false, anonymous, [], ['db']],
-  ])('whose old container %s has a current copy: %s', (_, expected, pending, containers, starts) => {
-    expect(isStillCurrent(pending, container, containers, starts)).toBe(expected);
+    ['is untouched', true, stopped()],
+    ['is gone', true, []],
+    ['runs', false, stopped({ state: 'running' })],
+    ['has run again', false, stopped({ startedAt: 'night' })],
+    ['was recreated', false, stopped({ id: 'new' })],
+  ])('whose old container %s can have a current copy: %s', (_, expected, containers) => {
+    expect(areUntouched(move, containers)).toBe(expected);
+  });
+
+  test('that has failed without harm is in the way of no placement', () => {
+    const cancelled: PendingMove = { ...move, phase: 'copying', isCancelled: true };
+    expect(planDespite(cancelled, factsOf({ db: mount('data') })).risks).toEqual([]);
   });
 
   test('does not go on with its copy once a third host has the placement', async () => {
     const resume = (host: string) => {
       const facts = factsOf({ ...ARRIVING, cluster: {}, claims: [{ service: 'db', host }] });
-      return resumeMove({} as Mover, facts, {} as Site, null, { ...move, parts: [] });
+      return resumeMove({} as OldHost, facts, {} as Site, null, { ...move, parts: [] });
     };
     expect(await resume('b')).toMatchObject({ record: { phase: 'copied' } });
     await expect(resume('c')).rejects.toThrow('placed on c');
@@ -257,7 +300,44 @@ describe('a pending move', () => {
     );
     expect(planDespite(installed, facts).risks).toEqual([]);
     expect(planDespite(move, factsOf({ db: mount('data') })).risks).toEqual([
-      expect.stringContaining('given up'),
+      expect.stringMatching(
+        /given up.*on b: docker container prune .*moved=shop\/db\/a && docker compose up -d/s,
+      ),
     ]);
+  });
+});
+
+describe('on the old host', () => {
+  const placeholders = [{ name: 'shop-db-1', project: 'shop', service: 'db', host: 'b' }];
+  const job = (source: string): Record<string, object> => ({
+    backup: { ...mount(source, true), profiles: ['tools'] },
+  });
+
+  test('a placement that takes the service back asks, even if the new host does not respond', () => {
+    const { risks } = planOf({
+      line: 'a',
+      db: mount('data'),
+      contents: { shop_data: 'data' },
+      earlier: HERE,
+      placeholders,
+    });
+    expect(risks[0]).toContain('was placed on b, and would use what may be an older copy');
+  });
+
+  test.each<[string, boolean, Sample]>([
+    ['the moved volume after a first move', true, { more: job('data'), placeholders }],
+    ['the moved volume after a move by hand', true, { more: job('data'), earlier: HERE }],
+    [
+      'a parent of the moved directory',
+      true,
+      { db: mount('/srv/shop/all/pg'), more: job('/srv/shop/all'), placeholders },
+    ],
+    ["the project's directory", false, { db: mount('/srv/shop/pg'), more: job('/srv/shop'), placeholders }],
+    ['another volume', false, { more: job('other'), placeholders }],
+    ['the volume of a service that was never here', false, { more: job('data') }],
+  ])('a job that mounts %s fails: %s', (_, fails, sample) => {
+    const first = { db: mount('data'), ownFiles: ['/srv/shop/compose.yaml'], ...sample };
+    const next = { ...first, placeholders: [], earlier: recordOf(factsOf(first), 0) };
+    for (const each of [first, next]) expect(planOf(each).override.includes('has-moved-to/b')).toBe(fails);
   });
 });

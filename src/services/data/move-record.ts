@@ -4,8 +4,8 @@
  */
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { EXIT, messageOf, TsflannelError } from '../../../lib/errors.ts';
-import { readFileBounded, writeFileAtomic } from '../../../lib/files/atomic-file.ts';
+import { EXIT, messageOf, TsflannelError } from '../../lib/errors.ts';
+import { readFileBounded, writeFileAtomic } from '../../lib/files/atomic-file.ts';
 import {
   array,
   boolean,
@@ -17,8 +17,8 @@ import {
   type Parsed,
   parseJsonBytes,
   string,
-} from '../../../lib/text/strict-json.ts';
-import { RECORD_BYTES_MAX } from '../../../services/data/placement-record.ts';
+} from '../../lib/text/strict-json.ts';
+import { RECORD_BYTES_MAX } from './placement-record.ts';
 
 const MOVE_FILE = 'move.json';
 
@@ -48,13 +48,13 @@ const part = openObject({
   staging: string,
   /** The volume or directory in which the destination's previous data, if any, is kept. */
   keptAs: string,
-  /** The size of the data; null if the old host does not tell. */
+  /** The space that the data takes; null until it is measured. */
   bytes: nullable(number),
   /**
    * The complete copy: its top directory's inode and mtime, and the paths where that directory may be after a
-   * rename.
+   * rename. `original` is the fingerprint of the data that was copied, which 1.3.0 did not record.
    */
-  copy: optional(openObject({ identity: string, paths: array(string) })),
+  copy: optional(openObject({ identity: string, paths: array(string), original: optional(string) })),
 });
 
 const pendingMove = openObject({
@@ -64,6 +64,8 @@ const pendingMove = openObject({
    * - `installed`: all data is in place, and only the placement may be missing.
    */
   phase: oneOf('copying', 'copied', 'installed'),
+  /** Set if the move has failed and left the services as they were. The record then only keeps the copy for a repeat. */
+  isCancelled: optional(boolean),
   /** The old host's name in the cluster. */
   host: string,
   /** The id of the old host's Docker, which identifies that host once the containers are gone. */

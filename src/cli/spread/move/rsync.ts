@@ -1,0 +1,148 @@
+/**
+ * Runs this host's rsync as the receiver of a copy. The old host may be less trusted than this one, so the receiver has
+ * namespaces of its own, in which it sees only the host's programs, and can write only to the copy. It reaches the
+ * sender through this process, and so ends with it.
+ */
+import { spawn } from 'node:child_process';
+import { createInterface } from 'node:readline';
+import { Duplex } from 'node:stream';
+import { deadline, untilAborted } from '../../../lib/async/deadline.ts';
+import { toolEnvironment } from '../../../linux/tools.ts';
+import type { Conflict } from '../placement.ts';
+import { type Exit, endWith, reasonOf, runScript, type Session, sessionOf } from '../session.ts';
+import type { Listing } from './listing.ts';
+import { type Origin, SYSTEM_DIRECTORIES } from './reader.ts';
+import { MANUAL_WAY } from './uses.ts';
+
+/** The first version that can combine --inplace with --sparse. */
+const VERSION_MIN = '3.1.3';
+const OPTIONS: readonly string[] = [
+  ...['--archive', '--hard-links', '--acls', '--xattrs', '--numeric-ids', '--delete', '--inplace'],
+  '--modify-window=-1', // compares nanoseconds too
+  // These attributes belong to a host or to its file system. ACLs are among `system.*`, and are copied separately.
+  ...['security.selinux', 'system.*', 'btrfs.*'].map((name) => `--filter=-x ${name}`),
+  ...['--timeout=300', '--blocking-io', '--info=progress2', '--no-human-readable', '--outbuf=N'],
+];
+/** Stands in for `ssh`: writes the sender's command to descriptor 3, and then connects the receiver to it. */
+const RELAY = `sh -c 'shift; echo "$*" >&3; exec 4<&0; cat <&4 >&3 & exec cat <&3' sh`;
+/** Runs its arguments in an empty root, with the working directory as /data. The root covers /sys, which it does not need. */
+const SANDBOX = `
+  mount -n -t tmpfs -o mode=755 none /sys
+  mkdir /sys/data /sys/proc /sys/dev
+  mount -n --no-canonicalize --bind -o nodev . /sys/data
+  mount -n -t proc -o ro none /sys/proc
+  cp -a /dev/null /sys/dev
+  for each in ${SYSTEM_DIRECTORIES}; do
+    if [ -L $each ]; then cp -P $each /sys; elif [ -d $each ]; then mkdir /sys$each; mount -n --bind -o ro $each /sys$each; fi
+  done
+  chroot /sys "$@"`;
+const SENDER_WAIT_MS = 10_000;
+
+/** A script that prints the version of rsync, if the host has it. */
+export const VERSION_SCRIPT = 'rsync --version';
+/** A script that prints the host's package managers. */
+export const MANAGER_SCRIPT = 'for each in apt-get dnf zypper pacman; do command -v $each; done';
+const INSTALL_COMMANDS: Readonly<Record<string, string>> = {
+  'apt-get': 'apt-get install rsync',
+  dnf: 'dnf install rsync',
+  zypper: 'zypper install rsync',
+  pacman: 'pacman -S rsync',
+};
+
+export interface Transfer {
+  readonly receiver: Exit;
+  /** Undefined if the sender has not started, or does not end. */
+  readonly sender: Exit | undefined;
+  readonly receivedBytes: number;
+}
+
+/** Refuses a host without a suitable rsync. `output` is that of VERSION_SCRIPT and MANAGER_SCRIPT there. */
+export function versionConflicts(host: string, output: string): readonly Conflict[] {
+  const version = /^rsync +version v?(\d+\.\d+\.\d+)/m.exec(output)?.[1];
+  if (version !== undefined && version.localeCompare(VERSION_MIN, 'en', { numeric: true }) >= 0) return [];
+  const manager = /^\/\S*\/(apt-get|dnf|zypper|pacman)$/m.exec(output)?.[1] ?? '';
+  const command = INSTALL_COMMANDS[manager];
+  return [
+    {
+      text: `The move needs rsync ${VERSION_MIN} or later on ${host}, which has ${version ?? 'none'}.`,
+      fix: command === undefined ? `Install rsync on ${host}.` : `Run "sudo ${command}" on ${host}.`,
+    },
+  ];
+}
+
+/** Refuses this host if the receiver does not start in its namespaces. `directory` is any directory. */
+export async function receiverConflicts(directory: string): Promise<readonly Conflict[]> {
+  const exit = await runScript(startConfined(directory, ['sh']), VERSION_SCRIPT);
+  if (exit.code === 0) return [];
+  const text = `Cannot run rsync in its own namespaces on this host: ${reasonOf(exit)}.`;
+  return [{ text, fix: `Correct this, or ${MANUAL_WAY}.` }];
+}
+
+function startConfined(directory: string, words: readonly string[]): Session & { readonly channel: unknown } {
+  const namespaces = ['--mount', '--net', '--ipc', '--pid', '--fork', '--kill-child'];
+  const child = spawn('unshare', [...namespaces, 'sh', '-ec', SANDBOX, 'sh', ...words], {
+    cwd: directory,
+    env: { PATH: `${toolEnvironment()['PATH']}:/usr/sbin:/sbin`, LC_ALL: 'C' },
+    stdio: ['pipe', 'pipe', 'pipe', 'pipe'],
+  });
+  return { ...sessionOf(child), channel: child.stdio[3] };
+}
+
+/**
+ * Makes `directory` the same as `origin`, apart from files that have the same size and modification time in both.
+ * `onProgress` gets the size of the files that have been compared or copied so far.
+ */
+export async function transfer(
+  origin: Origin,
+  directory: string,
+  { bytes, holeBytes }: Pick<Listing, 'bytes' | 'holeBytes'>,
+  onProgress: (bytes: number) => void,
+  signal: AbortSignal,
+): Promise<Transfer> {
+  // --sparse writes in small pieces, which is slow. And rsync sends a hole as zeros, unless it compresses them.
+  const forHoles = [...(holeBytes > 0 ? ['--sparse'] : []), ...(holeBytes > bytes ? ['--compress'] : [])];
+  const words = ['rsync', ...OPTIONS, ...forHoles, `--rsh=${RELAY}`, `old:${origin.path}/`, '/data/'];
+  const receiver = startConfined(directory, words);
+  using _receiver = endWith(receiver, signal);
+  createInterface({ input: receiver.output }).on('line', (line) => {
+    const [, done] = /^ *(\d+) +\d+%/.exec(line) ?? [];
+    if (done !== undefined) onProgress(Number(done));
+  });
+  const { channel } = receiver;
+  if (!(channel instanceof Duplex)) throw new Error('the receiver has no channel');
+  channel.on('error', () => undefined); // the receiver's exit reports it
+  const command = await Promise.race([firstLine(channel), receiver.ended]);
+  if (typeof command !== 'string') return { receiver: command, sender: undefined, receivedBytes: 0 };
+
+  using sender = await origin.start(command.split(' '));
+  let receivedBytes = 0;
+  channel.pipe(sender.input);
+  sender.output.pipe(channel);
+  sender.output.on('data', (chunk: Buffer) => {
+    receivedBytes += chunk.length;
+  });
+  // The receiver's output must be read to its end, even if the sender is gone.
+  sender.input.on('close', () => channel.resume());
+  const exit = await receiver.ended;
+  sender.input.end();
+  sender.output.resume();
+  const senderExit = await untilAborted(sender.ended, deadline(SENDER_WAIT_MS, signal));
+  return { receiver: exit, sender: senderExit, receivedBytes };
+}
+
+/** Reads one line from a stream, and leaves the rest in it. */
+function firstLine(stream: Duplex): Promise<string> {
+  return new Promise((resolve) => {
+    let line = '';
+    const read = (): void => {
+      for (let byte: Buffer | null = stream.read(1); byte !== null; byte = stream.read(1)) {
+        line += byte.toString();
+        if (!line.endsWith('\n')) continue;
+        stream.off('readable', read);
+        resolve(line.trim());
+        return;
+      }
+    };
+    stream.on('readable', read);
+  });
+}
