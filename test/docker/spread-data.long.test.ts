@@ -280,10 +280,7 @@ test('a second command is refused during a move, and a move back keeps the older
 test('a move that 1.3.0 has left pending is given up, or completed with its copy or a new one', async () => {
   await using released = await unpackReleasedBuild('1.3.0');
   const attempt = (to: string, words: string): Promise<string> =>
-    shop.shell(
-      to,
-      `! ${process.execPath} ${released.executable} spread ${words} --yes 2>&1`,
-    );
+    shop.shell(to, `! ${process.execPath} ${released.executable} spread ${words} --yes 2>&1`);
   const killedInCopy = (): Promise<string> =>
     shop.withProgram('b', 'tar', '/usr/bin/tar "$@"; [ $1 != --extract ] || kill -9 $PPID', () =>
       attempt('b', TO_B),

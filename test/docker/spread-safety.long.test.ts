@@ -42,6 +42,11 @@ test('a move runs the pre_stop hooks, keeps the own files without secrets, and m
   });
   await shop.shell('b', 'docker compose up --detach');
   await shop.exec('b', 'db', FILL);
+  await shop.exec('b', 'web', FILL);
+  expect((await shop.refusal('a', 'a --data-from b')).text).toMatch(
+    /shop-web-1 has 12.0 MB.*be lost once you remove/,
+  );
+  await shop.exec('b', 'web', 'busybox rm -r /home');
   const line = 'b a=db --data-from ssh://root@b:22';
   expect((await shop.refusal('a', line)).text).toMatch(
     /shop-db-1 has 12.0 MB outside its mounts, mostly in \/home \(12.0 MB\)/,
@@ -143,7 +148,9 @@ test.each([
     const { text, fix } = await store.refusal('b', `${line} --yes`);
     expect(text).toMatch(/db keeps restarting. Its log ends with:\n +incompatible/);
     expect(fix).toContain('has written here stays behind');
-    await store.followAdvice(fix);
+    // A repeat still knows the way back.
+    const repeat = await store.refusal('b', `${line} --yes`);
+    await store.followAdvice(name === 'later' ? repeat.fix : fix);
     expect(await store.exec('a', 'db', 'cat /data/version /anonymous/rows')).toBe('17\nnewest\n');
     expect(await store.services('b')).toEqual(hosts === 'ab' ? ['web'] : []);
   },

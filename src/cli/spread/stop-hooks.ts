@@ -15,7 +15,12 @@ export async function runStopHooks(
     const result = await shell(hookScript(hook, container), signal);
     if (result.code === 0) continue;
     const text = `A pre_stop hook of ${container} has failed: ${reasonOf(result)}.`;
-    throw TsflannelError.of('compose-failed', EXIT.failed, text, 'Correct the hook in the Compose file.');
+    throw TsflannelError.of(
+      'compose-failed',
+      EXIT.failed,
+      text,
+      `Correct the hook in the Compose file. To skip it, first run "docker stop ${container}".`,
+    );
   }
 }
 

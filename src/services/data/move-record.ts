@@ -48,6 +48,8 @@ const part = openObject({
   staging: string,
   /** The volume or directory in which the destination's previous data, if any, is kept. */
   keptAs: string,
+  /** Set if an earlier attempt has put its copy into the destination. */
+  wasFilled: optional(boolean),
   /** The space that the data takes; null until it is measured. */
   bytes: nullable(number),
   /**
@@ -61,7 +63,7 @@ const pendingMove = openObject({
   /**
    * - `copying`: the old containers may be stopped, and the copy may be partial.
    * - `copied`: the copy is complete and on disk. The old containers may be removed, and parts may be in place.
-   * - `installed`: all data is in place, and only the placement may be missing.
+   * - `installed`: all data is in place. The placement may be missing, or the services have not been seen to work.
    */
   phase: oneOf('copying', 'copied', 'installed'),
   /** Set if the move has failed and left the services as they were. The record then only keeps the copy for a repeat. */

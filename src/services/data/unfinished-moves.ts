@@ -40,7 +40,7 @@ export function moveProblems(
     ...[...groupBy(placeholders, ({ project }) => project)].map(([project, own]) =>
       problem('service-moved-away', {
         project,
-        services: own.map(({ service }) => service),
+        services: [...new Set(own.map(({ service }) => service))],
         hosts: [...new Set(own.map(({ host }) => host))],
         containers: containers
           .filter(({ labels }) => labels[COMPOSE_PROJECT] === project)

@@ -4,7 +4,8 @@ import { mkdirSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { Mirror, type Pass } from '../../../src/cli/spread/move/mirror.ts';
-import { sessionOf } from '../../../src/cli/spread/session.ts';
+import { startConfined } from '../../../src/cli/spread/move/rsync.ts';
+import { runScript, sessionOf } from '../../../src/cli/spread/session.ts';
 import { run } from '../../support/command.ts';
 import { listingOf } from '../../support/docker/moving-store.ts';
 import { until } from '../../support/eventually.ts';
@@ -95,4 +96,11 @@ test('a link that becomes a directory leads no write out of the copy', async () 
   await pass();
   await expectSame();
   expect(readdirSync(join(directory, 'outside'))).toEqual([]);
+});
+
+test('the receiver can write to the copy, but not to the programs, and finds no other file of the host', async () => {
+  const [copy, other] = [temporaryDirectory(), temporaryDirectory()];
+  const script = `touch /data/rows; test -w /usr && echo programs; ls -d ${other} /proc/*/root${other}`;
+  expect((await runScript(startConfined(copy, ['sh']), script)).output).toBe('');
+  expect(readdirSync(copy)).toEqual(['rows']);
 });

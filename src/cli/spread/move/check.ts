@@ -45,7 +45,13 @@ import {
   unfinishedConflict,
 } from './pending.ts';
 import { prerequisiteConflicts } from './prerequisites.ts';
-import { areUntouched, changedPart, replacedVolumeConflicts } from './resume.ts';
+import {
+  areUntouched,
+  changedPart,
+  mayBeIncomplete,
+  replacedVolumeConflicts,
+  replacementDoubts,
+} from './resume.ts';
 import { findCopy } from './staging.ts';
 import { takenConflicts } from './taken.ts';
 import { prematureConflicts } from './uses.ts';
@@ -214,13 +220,20 @@ export async function resumeMove(
   if (earlier.phase === 'copying') return null;
   for (const part of earlier.parts) if ((await findCopy(part)) === null) return null;
   if (source !== null && !areUntouched(earlier, source.containers)) return null;
+  const canCopyAgain = earlier.containers.every((old) => source?.containers.some(({ id }) => id === old.id));
+  if (canCopyAgain && mayBeIncomplete(earlier)) return null;
   if (source !== null && (await changedPart(oldHost, earlier)) !== undefined) return null;
   rejectConflicts([
     // The service may have moved to a third host since, and have been stopped there with `down`.
     ...earlier.containers.flatMap((old) => rivalConflicts(facts, earlier.host, old)),
     ...(await destinationConflicts(site, earlier.parts, facts.leftovers)),
   ]);
-  return { record: { ...earlier, phase: 'copied' }, site, source, staying: [], risks: [] };
+  const risks = mayBeIncomplete(earlier)
+    ? [
+        'That copy is of tsflannel 1.3.0, so it lacks extended attributes, ACLs, and any file that Docker could not read.',
+      ]
+    : [];
+  return { record: { ...earlier, phase: 'copied' }, site, source, staying: [], risks };
 }
 
 /** The move that copies the old host's present data; null if no arriving service has any. */
@@ -278,22 +291,26 @@ async function planMove(
     ...(unfinished === null ? [] : replacedVolumeConflicts(unfinished, parts)),
     ...(parts.length === 0 ? [] : await toolConflicts(docker.shell, oldHost, site, source)),
     ...(await destinationConflicts(site, parts, facts.leftovers)),
-    ...(await outsideConflicts(site, parts, unfinished?.parts ?? [])),
+    ...(await outsideConflicts(site, parts)),
     ...(await writerConflicts(oldHost, record)),
   ]);
   const sized = await measureOrigins(oldHost, site, parts, pairs);
-  rejectConflicts(await spaceConflicts(site, sized));
+  const doubts =
+    unfinished && areUntouched(unfinished, containers) ? replacementDoubts(unfinished, sized) : null;
+  rejectConflicts([...(doubts?.conflicts ?? []), ...(await spaceConflicts(site, sized))]);
+  const outside = parts.filter((part) => isOutside(site, part));
   return {
     record: { ...record, parts: sized },
     site,
     source,
     staying: others.flatMap(({ staying }) => staying),
-    risks: parts
-      .filter((part) => isOutside(site, part))
-      .map(
+    risks: [
+      ...(doubts?.risks ?? []),
+      ...outside.map(
         ({ service, destination }) =>
           `The data of ${service} would be copied to ${destination}, which is outside the project's directory.`,
       ),
+    ],
   };
 }
 

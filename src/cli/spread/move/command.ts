@@ -6,13 +6,16 @@
  * 2. Copy the data into staging directories, stop the old containers, and copy what has changed (take-over.ts).
  * 3. Replace the old containers by placeholders. A stopped container with `restart: always` would return at a boot.
  * 4. Rename the copies into place. Meanwhile a line in the override file makes plain Compose fail (install.ts).
- * 5. Write the placement, delete the record of the move, start, and wait until the services work (running.ts).
+ * 5. Write the placement, start, wait until the services work (running.ts), and delete the record of the move.
  */
 import { shortList } from '../../../lib/errors.ts';
+import type { PendingMove } from '../../../services/data/move-record.ts';
 import { readProjectFiles } from '../files.ts';
 import { creationWords } from '../networks.ts';
 import { largeContainers, ownFilesText, recreationRisks } from '../own-files.ts';
 import { localServices } from '../placement.ts';
+import type { Plan } from '../plan.ts';
+import { keysOf } from '../project.ts';
 import {
   confirmRisks,
   dryRunReport,
@@ -21,7 +24,6 @@ import {
   startReport,
   writePlacement,
 } from '../steps.ts';
-import { dataText } from '../storage.ts';
 import type { Spread } from '../survey.ts';
 import { type Checked, checkMove, type Move, type Mover, oldContainersOf } from './check.ts';
 import { provideImages } from './images.ts';
@@ -29,7 +31,7 @@ import { installCopies } from './install.ts';
 import { Journal } from './journal.ts';
 import { lockProject } from './lock.ts';
 import { OldHost } from './old-host.ts';
-import { servicesOf } from './pending.ts';
+import { isSettled, servicesOf } from './pending.ts';
 import { awaitRunning } from './running.ts';
 import { Ssh } from './ssh.ts';
 import { discardMove, discardStaging } from './staging.ts';
@@ -88,12 +90,23 @@ async function ownFilesRisks(
   { docker, oldHost }: Mover,
   { plan, files, move }: Checked,
 ): Promise<readonly string[]> {
-  const names = move === null ? [] : oldContainersOf(move).map(({ name }) => name);
   const risks: string[] = [];
-  for (const each of await largeContainers(oldHost.shell, names))
-    risks.push(
-      `Container ${each.container} has ${await ownFilesText(oldHost.shell, each)}. That would not move, but stay in an image on ${move?.record.host}.`,
-    );
+  if (move !== null) {
+    const { host } = move.record;
+    const moving = oldContainersOf(move).map(({ name }) => name);
+    // The move leaves the containers without data to the user, but tells how to remove them.
+    const arriving = localServices(plan.placement).filter(({ hosts }) => !hosts.includes(host));
+    const leaving = move.source?.containers.filter(({ service }) => keysOf(arriving).includes(service)) ?? [];
+    const names = new Set([...moving, ...leaving.map(({ name }) => name)]);
+    for (const each of await largeContainers(oldHost.shell, [...names])) {
+      const fate = moving.includes(each.container)
+        ? 'stay in an image'
+        : 'be lost once you remove that container';
+      risks.push(
+        `Container ${each.container} has ${await ownFilesText(oldHost.shell, each)}. That would not move, but ${fate} on ${host}.`,
+      );
+    }
+  }
   return [...risks, ...(await recreationRisks(docker, plan, files))];
 }
 
@@ -130,18 +143,31 @@ async function createOnOldHost(
 
 async function startWithoutMove(run: Mover, { plan, files, earlier }: Checked): Promise<void> {
   await writePlacement(run, plan, files);
-  if (earlier !== null) await discardMove(run.docker, files.placements, plan.placement.name, earlier);
-  await reserveAndStart(run, plan);
   // An earlier command may have moved the data, and ended before the services worked.
-  const withData = localServices(plan.placement).filter((service) => dataText(plan, service) !== undefined);
-  await awaitRunning(run, plan.placement.name, withData).catch((error: unknown) => {
-    throw withOutcome(error, {
-      text: 'This command has moved no data.',
-      fix: 'Correct this, and repeat the command.',
-    });
-  });
+  const isMoved = earlier !== null && isSettled(earlier, plan);
+  if (isMoved) await startMoved(run, plan, earlier);
+  if (earlier !== null) await discardMove(run.docker, files.placements, plan.placement.name, earlier);
+  if (!isMoved) await reserveAndStart(run, plan);
   const { document, text } = startReport(plan, files);
   run.context.output.report({ document: { ...document, move: null }, text: `${text}\n\n${REMINDER}` });
+}
+
+/** Starts the placement, and waits until the moved services work. Otherwise throws an error with the ways on and back. */
+async function startMoved(run: Mover, plan: Plan, move: PendingMove): Promise<void> {
+  const { placement } = plan;
+  const moved = servicesOf(move);
+  try {
+    await reserveAndStart(run, plan);
+    await awaitRunning(
+      run,
+      placement.name,
+      localServices(placement).filter(({ key }) => moved.includes(key)),
+    );
+  } catch (error) {
+    const created = await run.docker.containers(`project=${placement.name}`);
+    const fix = `${onwardStep(plan, move.host)}\n${wayBack(plan, move, created)}`;
+    throw withOutcome(error, { text: `The data of ${shortList(moved)} is on this host now.`, fix });
+  }
 }
 
 async function moveAndStart(run: Mover, { plan, files, earlier }: Checked, move: Move): Promise<void> {
@@ -168,25 +194,13 @@ async function moveAndStart(run: Mover, { plan, files, earlier }: Checked, move:
     await installCopies(run, journal);
     // Reads the files again, because `installCopies` has changed `.env`.
     await writePlacement(run, plan, await readProjectFiles(files.directory, context.terminal.environment));
-    await discardMove(docker, files.placements, placement.name, journal.move);
   } catch (error) {
     const text = `The move has not finished, and ${services} may be down. ${record.host} still has all data.`;
     throw withOutcome(error, { text, fix: 'Repeat the command to complete the move.' });
   }
 
-  try {
-    await reserveAndStart(run, { ...plan, leftovers: [], placeholders: [] });
-    await awaitRunning(
-      run,
-      placement.name,
-      localServices(placement).filter(({ key }) => servicesOf(record).includes(key)),
-    );
-  } catch (error) {
-    const created = await docker.containers(`project=${placement.name}`);
-    const onward = onwardStep(plan, move);
-    const fix = source === null ? onward : `${onward}\n${wayBack(plan, record, created)}`;
-    throw withOutcome(error, { text: `The data of ${services} is on this host now.`, fix });
-  }
+  await startMoved(run, { ...plan, leftovers: [], placeholders: [] }, record);
+  await discardMove(docker, files.placements, placement.name, journal.move);
   const { document, text } = startReport(plan, files);
   const done = { ...move, record: { ...record, parts: journal.move.parts } };
   context.output.report({

@@ -90,8 +90,19 @@ export async function partsOf(
     const same = earlier.find(
       ({ origin, destination }) => origin === part.origin && destination === part.destination,
     );
-    return same?.target === part.target ? { ...part, staging: same.staging } : part;
+    return {
+      ...part,
+      ...(same?.target === part.target && { staging: same.staging }),
+      ...(earlier.some((each) => each.destination === part.destination && isFilled(each)) && {
+        wasFilled: true,
+      }),
+    };
   });
+}
+
+/** Whether what is in a part's destination may be the move's own copy. */
+function isFilled({ wasFilled, copy, destination }: Part): boolean {
+  return wasFilled === true || copy?.paths.includes(destination) === true;
 }
 
 /** The directory that a part's copy replaces. An anonymous volume has no such directory until its container is created. */
@@ -187,25 +198,20 @@ export function pathsIn(table: string, column: number): readonly string[] {
 }
 
 /**
- * Checks that each destination outside the project is unused, because it may belong to another program. One that an
- * `earlier` attempt has filled passes.
+ * Checks that each destination outside the project is unused, because it may belong to another program. One that the
+ * move has filled passes.
  */
-export async function outsideConflicts(
-  site: Site,
-  parts: readonly Part[],
-  earlier: readonly Part[],
-): Promise<readonly Conflict[]> {
+export async function outsideConflicts(site: Site, parts: readonly Part[]): Promise<readonly Conflict[]> {
   const conflicts: Conflict[] = [];
-  for (const { service, destination } of parts.filter((part) => isOutside(site, part))) {
+  for (const { service, destination } of parts.filter((part) => isOutside(site, part) && !isFilled(part))) {
     const subject = `Service ${service} keeps data in ${destination}, outside the project's directory`;
     const parent = dirname(destination);
-    const isFilled = earlier.some(({ copy }) => copy?.paths.includes(destination));
     if ((await lstat(parent).catch(() => null)) === null)
       conflicts.push({
         text: `${subject}, and this host lacks ${parent}.`,
         fix: `Create or mount ${parent}.`,
       });
-    else if (!isFilled && (await pathContent(destination)) !== 'empty')
+    else if ((await pathContent(destination)) !== 'empty')
       conflicts.push({
         text: `${subject}, and this host has files there.`,
         fix: `If they are this host's own and nothing needs them, rename that directory. Otherwise ${MANUAL_WAY}.`,

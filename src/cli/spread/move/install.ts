@@ -14,7 +14,7 @@ import { updateReservations } from '../reserve.ts';
 import { sourceText } from '../storage.ts';
 import { readUserFile, writeUserFile } from '../user-file.ts';
 import type { Mover } from './check.ts';
-import { userConflicts } from './destinations.ts';
+import { outsideConflicts, userConflicts } from './destinations.ts';
 import type { Journal } from './journal.ts';
 import { GUARD_LINE, GUARD_VARIABLE } from './pending.ts';
 import { findCopy, flush, provideStaging } from './staging.ts';
@@ -60,12 +60,13 @@ export async function installCopies(run: Pick<Mover, 'context' | 'docker'>, jour
   await journal.update({ phase: 'installed' });
 }
 
-/** Throws TsflannelError (exit 7) if a container has appeared on this host that is in the way of the move. */
+/** Throws TsflannelError (exit 7) if a container or a file has appeared on this host that is in the way of the move. */
 export async function requireUnusedDestinations({ site, plan, move }: Journal): Promise<void> {
   const containers = (await site.docker.allContainers()).filter(({ name }) => !plan.leftovers.includes(name));
   const own = containers.filter(({ project }) => project === plan.placement.name);
   rejectConflicts(prematureConflicts(move, own));
   rejectConflicts(await userConflicts(site, move.parts, containers));
+  rejectConflicts(await outsideConflicts(site, move.parts));
 }
 
 /**

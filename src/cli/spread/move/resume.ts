@@ -1,8 +1,9 @@
 /** Decides whether a complete copy still has the newest data. */
 
 import type { OldContainer, Part, PendingMove } from '../../../services/data/move-record.ts';
+import { byteSize } from '../../text/format.ts';
 import type { Conflict } from '../placement.ts';
-import { MOVING_GUIDE } from '../storage.ts';
+import { MOVING_GUIDE, sourceText } from '../storage.ts';
 import type { Listing } from './listing.ts';
 import type { OldHost, RemoteContainer } from './old-host.ts';
 
@@ -39,6 +40,38 @@ export async function changedPart(
     const listing = listings.get(part.origin);
     return listing !== undefined && !isUnchanged(move, part, listing);
   });
+}
+
+/** Whether a complete copy is of 1.3.0, which left out attributes and unreadable files. */
+export function mayBeIncomplete({ parts }: PendingMove): boolean {
+  return parts.some(({ copy }) => copy?.original === undefined);
+}
+
+/**
+ * What stands against replacing the complete copy of an `earlier` attempt by the data of `parts`, if the service has not
+ * run since. The data may then differ because its disk is not mounted.
+ */
+export function replacementDoubts(
+  earlier: PendingMove,
+  parts: readonly Part[],
+): { readonly conflicts: readonly Conflict[]; readonly risks: readonly string[] } {
+  const conflicts: Conflict[] = [];
+  const risks: string[] = [];
+  for (const { origin, bytes, copy } of earlier.parts) {
+    const now = parts.find((part) => part.origin === origin);
+    if (copy === undefined || now === undefined) continue;
+    const subject = `The complete copy of ${sourceText(origin)} has ${byteSize(bytes ?? 0)}`;
+    if (now.bytes === 0 && bytes)
+      conflicts.push({
+        text: `${subject}, but ${earlier.host} now has nothing there.`,
+        fix: 'Mount its disk there again. If the data is lost there, remove the old container and the empty volume or directory, and repeat the command, which then uses the copy.',
+      });
+    else
+      risks.push(
+        `${subject}, and would be updated to the ${byteSize(now.bytes ?? 0)} that ${earlier.host} has now, although the service has not run since.`,
+      );
+  }
+  return { conflicts, risks };
 }
 
 /** Refuses to copy the new, empty anonymous volume of a recreated container in place of the one that has the data. */

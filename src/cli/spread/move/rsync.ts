@@ -1,6 +1,6 @@
 /**
  * Runs this host's rsync as the receiver of a copy. The old host may be less trusted than this one, so the receiver has
- * namespaces of its own, in which it sees only the host's programs, and can write only to the copy. It reaches the
+ * namespaces of its own, in which it sees only the host's programs, read-only, and the copy. It reaches the
  * sender through this process, and so ends with it.
  */
 import { spawn } from 'node:child_process';
@@ -14,10 +14,10 @@ import type { Listing } from './listing.ts';
 import { type Origin, SYSTEM_DIRECTORIES } from './reader.ts';
 import { MANUAL_WAY } from './uses.ts';
 
-/** The first version that can combine --inplace with --sparse. */
+/** The first version that can compare modification times to the nanosecond. */
 const VERSION_MIN = '3.1.3';
 const OPTIONS: readonly string[] = [
-  ...['--archive', '--hard-links', '--acls', '--xattrs', '--numeric-ids', '--delete', '--inplace'],
+  ...['--archive', '--hard-links', '--acls', '--xattrs', '--numeric-ids', '--delete'],
   '--modify-window=-1', // compares nanoseconds too
   // These attributes belong to a host or to its file system. ACLs are among `system.*`, and are copied separately.
   ...['security.selinux', 'system.*', 'btrfs.*'].map((name) => `--filter=-x ${name}`),
@@ -27,15 +27,15 @@ const OPTIONS: readonly string[] = [
 const RELAY = `sh -c 'shift; echo "$*" >&3; exec 4<&0; cat <&4 >&3 & exec cat <&3' sh`;
 /** Runs its arguments in an empty root, with the working directory as /data. The root covers /sys, which it does not need. */
 const SANDBOX = `
-  mount -n -t tmpfs -o mode=755 none /sys
+  mount -n -t tmpfs -o mode=755,nodev none /sys
   mkdir /sys/data /sys/proc /sys/dev
   mount -n --no-canonicalize --bind -o nodev . /sys/data
   mount -n -t proc -o ro none /sys/proc
-  cp -a /dev/null /sys/dev
+  touch /sys/dev/null; mount -n --bind /dev/null /sys/dev/null
   for each in ${SYSTEM_DIRECTORIES}; do
     if [ -L $each ]; then cp -P $each /sys; elif [ -d $each ]; then mkdir /sys$each; mount -n --bind -o ro $each /sys$each; fi
   done
-  chroot /sys "$@"`;
+  exec chroot /sys setpriv --bounding-set=-sys_module,-sys_ptrace,-sys_rawio,-sys_chroot "$@"`;
 const SENDER_WAIT_MS = 10_000;
 
 /** A script that prints the version of rsync, if the host has it. */
@@ -78,7 +78,11 @@ export async function receiverConflicts(directory: string): Promise<readonly Con
   return [{ text, fix: `Correct this, or ${MANUAL_WAY}.` }];
 }
 
-function startConfined(directory: string, words: readonly string[]): Session & { readonly channel: unknown } {
+/** Starts a command as the receiver runs, with `directory` as /data. `channel` is its descriptor 3. */
+export function startConfined(
+  directory: string,
+  words: readonly string[],
+): Session & { readonly channel: unknown } {
   const namespaces = ['--mount', '--net', '--ipc', '--pid', '--fork', '--kill-child'];
   const child = spawn('unshare', [...namespaces, 'sh', '-ec', SANDBOX, 'sh', ...words], {
     cwd: directory,
@@ -99,8 +103,12 @@ export async function transfer(
   onProgress: (bytes: number) => void,
   signal: AbortSignal,
 ): Promise<Transfer> {
-  // --sparse writes in small pieces, which is slow. And rsync sends a hole as zeros, unless it compresses them.
-  const forHoles = [...(holeBytes > 0 ? ['--sparse'] : []), ...(holeBytes > bytes ? ['--compress'] : [])];
+  // Writing in place spares the disk the unchanged parts of a file. But before 3.3.0, rsync corrupts a file that ends in
+  // zeros if it also makes holes. It sends a hole as zeros, unless it compresses them.
+  const forHoles = [
+    ...(holeBytes > 0 ? ['--sparse', '--partial'] : ['--inplace']),
+    ...(holeBytes > bytes ? ['--compress'] : []),
+  ];
   const words = ['rsync', ...OPTIONS, ...forHoles, `--rsh=${RELAY}`, `old:${origin.path}/`, '/data/'];
   const receiver = startConfined(directory, words);
   using _receiver = endWith(receiver, signal);

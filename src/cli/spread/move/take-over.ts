@@ -199,7 +199,12 @@ export async function removeOldContainers(
     );
   }
   const { name: project, thisHost: host } = plan.placement;
-  const placeholders = move.containers.map(({ name, service }) => ({ name, project, service, host }));
+  const placeholders = move.containers.flatMap(({ name, service }) => {
+    // Compose would give a new container its usual name, which the old one may not have had.
+    const usual =
+      plan.placement.services.find(({ key }) => key === service)?.container_name ?? `${project}-${service}-1`;
+    return [...new Set([name, usual])].map((each) => ({ name: each, project, service, host }));
+  });
   await oldHost.leavePlaceholders(placeholders, source.engine);
   // If the old host has lost power before that was on its disk, a removed container is there again.
   const present = await oldHost.containers(plan.placement.name);

@@ -96,7 +96,7 @@ function cutOffLines(
 }
 
 /** How to go on if the moved services do not work. Before a project's first `spread`, they cannot reach the old host's. */
-export function onwardStep({ placement, words }: Plan, { record: { host } }: Move): string {
+export function onwardStep({ placement, words }: Plan, host: string): string {
   const step = 'To go on here, correct this and repeat the command.';
   if (!placement.hosts.includes(host)) return step;
   return `${step} If a service on ${host} is needed, first run "tsflannel spread ${words.join(' ')} --yes" there.`;

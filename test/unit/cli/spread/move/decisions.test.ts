@@ -11,9 +11,10 @@ import {
   sourceConflicts,
   withoutOldContainers,
 } from '../../../../../src/cli/spread/move/arrivals.ts';
-import { resumeMove } from '../../../../../src/cli/spread/move/check.ts';
+import { resumeMove, type Source } from '../../../../../src/cli/spread/move/check.ts';
 import {
   mountObstacle,
+  outsideConflicts,
   partsOf,
   pathsIn,
   type Site,
@@ -22,7 +23,12 @@ import { otherMounts, pairConflicts, pairsOf } from '../../../../../src/cli/spre
 import type { OldHost, RemoteContainer } from '../../../../../src/cli/spread/move/old-host.ts';
 import { GUARD_LINE, planDespite } from '../../../../../src/cli/spread/move/pending.ts';
 import { prerequisiteConflicts } from '../../../../../src/cli/spread/move/prerequisites.ts';
-import { areUntouched, replacedVolumeConflicts } from '../../../../../src/cli/spread/move/resume.ts';
+import {
+  areUntouched,
+  replacedVolumeConflicts,
+  replacementDoubts,
+} from '../../../../../src/cli/spread/move/resume.ts';
+import { identityOf } from '../../../../../src/cli/spread/move/staging.ts';
 import { userConflict, writerConflict } from '../../../../../src/cli/spread/move/uses.ts';
 import { planSpread } from '../../../../../src/cli/spread/plan.ts';
 import type { Part, PendingMove } from '../../../../../src/services/data/move-record.ts';
@@ -270,6 +276,33 @@ describe('a pending move', () => {
     ['was recreated', false, stopped({ id: 'new' })],
   ])('whose old container %s can have a current copy: %s', (_, expected, containers) => {
     expect(areUntouched(move, containers)).toBe(expected);
+  });
+
+  const complete: PendingMove = {
+    ...move,
+    parts: [{ ...part, copy: { identity: '', paths: [], original: 'x' } }],
+  };
+
+  test('does not replace its complete copy by empty data, and asks about other data', () => {
+    expect(replacementDoubts(complete, [{ ...part, bytes: 0 }]).conflicts).toHaveLength(1);
+    expect(replacementDoubts(complete, [{ ...part, bytes: 7 }])).toEqual({
+      conflicts: [],
+      risks: [expect.stringMatching(/has 1 B.* the 7 B/)],
+    });
+  });
+
+  test('copies again after 1.3.0 while the old container exists', async () => {
+    const copy = { identity: (await identityOf('/')) ?? '', paths: ['/'] };
+    const source = { containers: stopped() } as unknown as Source;
+    const earlier = { ...move, parts: [{ ...part, copy }] };
+    expect(await resumeMove({} as OldHost, factsOf(ARRIVING), {} as Site, source, earlier)).toBeNull();
+  });
+
+  test('takes a used directory outside the project only if it has filled it', async () => {
+    const outside: Part = { ...part, kind: 'directory', destination: '/usr' };
+    const site = { directory: '/srv/shop' } as Site;
+    expect(await outsideConflicts(site, [outside])).toHaveLength(1);
+    expect(await outsideConflicts(site, [{ ...outside, wasFilled: true }])).toEqual([]);
   });
 
   test('that has failed without harm is in the way of no placement', () => {
