@@ -38,6 +38,7 @@ const MAKE = `
   [ "$4" = /usr/sbin ] || cp --remove-destination "$4"/* usr/sbin
   cp --remove-destination "$(command -v busybox)" bin # deploy/prepare/prepare.sh may only have unpacked it
   mount -t tmpfs none usr/local
+  mount -t tmpfs none var/tmp # tests search it for what the installers leave behind
   mkdir -p usr/local/bin ".$3"
   mount --bind "$2" ".$3"
   mkdir usr/lib/systemd/system/sysinit.target.wants
