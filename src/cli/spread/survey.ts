@@ -1,7 +1,6 @@
 /** Collects the facts for a plan of `spread`: from the project's directory, Compose, Docker and the agent. */
 
 import { RESERVATION_LABEL } from '../../config/domain.ts';
-import { TsflannelError } from '../../lib/errors.ts';
 import { isSystemPath } from '../../runtime/containers/data-mounts.ts';
 import { isAnonymousSource, type PlacementRecord } from '../../services/data/placement-record.ts';
 import type { Context } from '../context.ts';
@@ -173,13 +172,7 @@ export async function readClaims(
   const running = containers.filter(({ state }) => state !== 'stopped').map(({ service }) => service);
   const services = keysOf(localServices(placement)).filter((key) => !running.includes(key));
   if (services.length === 0 || lacksAgent) return [];
-  try {
-    return await context.ask('placements', { project: placement.name, services }, DEFAULT_WAIT_MS);
-  } catch (error) {
-    // Assume no claims if the agent is too old for this request: after an upgrade, it runs until it is restarted.
-    if (error instanceof TsflannelError && error.refusal.code === 'protocol-mismatch') return [];
-    throw error;
-  }
+  return await context.ask('placements', { project: placement.name, services }, DEFAULT_WAIT_MS);
 }
 
 async function readPlacement(spread: Spread, files: FileList): Promise<Placement> {
