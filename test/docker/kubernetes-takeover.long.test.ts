@@ -138,8 +138,13 @@ describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
     expect(await cluster.ownState()).toBe('');
   });
 
-  test("in a DaemonSet with the patch of 0.7.0's takeover, the agent writes its own CNI configuration", async () => {
+  test("on nodes as 0.7.0's takeover left them, the agent replaces the link and keeps the filters", async () => {
     await cluster.followGuide('flannel-ds.yaml | kubectl replace');
+    await cluster.onNodes((node) =>
+      node.shell(`
+        install -D /etc/cni/net.d/10-flannel.conflist /run/tsflannel/kubernetes/cni.conflist
+        ln -s /run/tsflannel/kubernetes/cni.conflist /etc/cni/net.d/09-tsflannel.conflist`),
+    );
     await expectSeamless(async () => {
       await cluster.plane.kubectl(
         `patch ${DAEMON_SET} -p "$(sed 's|image: .*|image: ${AGENT_IMAGE}|' ${FORMER_PATCH})"`,
