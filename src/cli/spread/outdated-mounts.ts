@@ -4,12 +4,7 @@
  */
 import type { Facts } from './facts.ts';
 import { mountsLeftBehind } from './history.ts';
-import { allMounts, isPerHost, type Mount, overlap, realSource, sourceText } from './storage.ts';
-
-export interface OutdatedMount extends Mount {
-  /** The host that has the current data. */
-  readonly host: string;
-}
+import { allMounts, isPerHost, type OutdatedMount, overlap, realSource, sourceText } from './storage.ts';
 
 export function outdatedMounts(facts: Facts): readonly OutdatedMount[] {
   const leftBehind = mountsLeftBehind(facts);

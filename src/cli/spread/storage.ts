@@ -34,6 +34,12 @@ export interface Mount {
   readonly isWritable: boolean;
 }
 
+/** A mount of data that has moved to another host. */
+export interface OutdatedMount extends Mount {
+  /** The host that has the current data. */
+  readonly host: string;
+}
+
 /** A volume or path as it is on this host. */
 export interface Source extends Pick<MountFacts, 'driver' | 'options'> {
   readonly content: Content;

@@ -2,8 +2,9 @@
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import type { Mover, Source } from '../../../src/cli/spread/move/check.ts';
+import type { Mover } from '../../../src/cli/spread/move/check.ts';
 import type { Journal } from '../../../src/cli/spread/move/journal.ts';
+import type { Source } from '../../../src/cli/spread/move/old-host.ts';
 import { discardStaging, findCopy, identityOf } from '../../../src/cli/spread/move/staging.ts';
 import { copyAndStop, removeOldContainers } from '../../../src/cli/spread/move/take-over.ts';
 import type { Part } from '../../../src/services/data/move-record.ts';

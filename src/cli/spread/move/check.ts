@@ -34,7 +34,7 @@ import {
 } from './destinations.ts';
 import { imageRisks } from './images.ts';
 import { otherMounts, pairConflicts, pairsOf, type StayingMount } from './mounts.ts';
-import type { Engine, OldHost, RemoteContainer } from './old-host.ts';
+import type { OldHost, RemoteContainer, Source } from './old-host.ts';
 import { measureOrigins, toolConflicts, writerConflicts } from './origins.ts';
 import {
   incomingOf,
@@ -82,14 +82,6 @@ export interface Move {
   readonly staying: readonly StayingMount[];
   /** The sentences to confirm about its images and destinations. */
   readonly risks: readonly string[];
-}
-
-/** The old host as it is now. */
-export interface Source {
-  readonly host: string;
-  readonly engine: Engine;
-  /** All of the project's containers there. */
-  readonly containers: readonly RemoteContainer[];
 }
 
 /**

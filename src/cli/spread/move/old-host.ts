@@ -112,6 +112,14 @@ function filters(values: Readonly<Record<string, readonly string[]>>): string {
   return `filters=${encodeURIComponent(JSON.stringify(values))}`;
 }
 
+/** The old host as it is now. */
+export interface Source {
+  readonly host: string;
+  readonly engine: Engine;
+  /** All of the project's containers there. */
+  readonly containers: readonly RemoteContainer[];
+}
+
 /**
  * The host from which the data comes. Unless a method says otherwise, it throws TsflannelError (exit 1) if the
  * connection or Docker fails.

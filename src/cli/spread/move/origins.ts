@@ -3,10 +3,9 @@
 import type { Part, PendingMove } from '../../../services/data/move-record.ts';
 import { type Conflict, rejectConflicts } from '../placement.ts';
 import { reasonOf, runScript, type Shell } from '../session.ts';
-import type { Source } from './check.ts';
 import { isOutside, type Site } from './destinations.ts';
 import { outermost, type Pair, refusal } from './mounts.ts';
-import type { OldHost } from './old-host.ts';
+import type { OldHost, Source } from './old-host.ts';
 import { MANAGER_SCRIPT, receiverConflicts, VERSION_SCRIPT, versionConflicts } from './rsync.ts';
 import { MANUAL_WAY, writerConflict } from './uses.ts';
 

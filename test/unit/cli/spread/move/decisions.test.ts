@@ -11,7 +11,7 @@ import {
   sourceConflicts,
   withoutOldContainers,
 } from '../../../../../src/cli/spread/move/arrivals.ts';
-import { resumeMove, type Source } from '../../../../../src/cli/spread/move/check.ts';
+import { resumeMove } from '../../../../../src/cli/spread/move/check.ts';
 import {
   mountObstacle,
   outsideConflicts,
@@ -20,7 +20,7 @@ import {
   type Site,
 } from '../../../../../src/cli/spread/move/destinations.ts';
 import { otherMounts, pairConflicts, pairsOf } from '../../../../../src/cli/spread/move/mounts.ts';
-import type { OldHost, RemoteContainer } from '../../../../../src/cli/spread/move/old-host.ts';
+import type { OldHost, RemoteContainer, Source } from '../../../../../src/cli/spread/move/old-host.ts';
 import { GUARD_LINE, planDespite } from '../../../../../src/cli/spread/move/pending.ts';
 import { prerequisiteConflicts } from '../../../../../src/cli/spread/move/prerequisites.ts';
 import {
