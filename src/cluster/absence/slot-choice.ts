@@ -46,8 +46,9 @@ export function withSlot(
   if (inherited !== undefined) return { ...command, slot: inherited };
 
   const removalOrder = new Map(state.expired.map((replicaId, index) => [replicaId, index]));
-  // A slot without a record may still be claimed by a host that returns.
-  const maybeClaimedMax = subnetsEverUsed(state);
+  // Only new hosts, which have no previous subnet, avoid the slots without a record. A returning host that no longer
+  // knows its slot probably had one of them.
+  const maybeClaimedMax = command.previous.length === 0 ? subnetsEverUsed(state) : 0;
   const rankOf = (slot: number): number => {
     const record = records.get(slot);
     if (record === undefined) return slot <= maybeClaimedMax ? MAYBE_CLAIMED : UNCLAIMED;
