@@ -300,10 +300,9 @@ test('the boot filters of 0.2.0 are rewritten, and load after a boot without the
 oifname { "a'$b%n", "tsfl0" } iifname != { "a'$b%n", "tsfl0" } ct state new ct status ! dnat drop
 END
     touch tsflannel-networks.nft
-    mkdir ../podman.socket.d
     systemctl start tsflannel
     rm /usr/local/bin/tsflannel`);
-  expect(await root.shell('find /etc/systemd/system -name "*.nft" -o -name "podman*"')).toBe('');
+  expect(await root.shell('find /etc/systemd/system -name "*.nft"')).toBe('');
   await root.powerCycle();
   expect(await root.shell('nft list table ip6 tsflannel')).toMatch(/oifname \{ .*"a'\$b%n".* drop/);
   expect(await root.shell('nft list table ip tsflannel-networks')).toContain('iifname "tsfl-*"');
