@@ -69,25 +69,67 @@ test('guides and reference pages send nobody to a source file, which no release 
   expect(cited).toEqual([]);
 });
 
-/** `docs/guides/operations.md`, or `"Runbooks" in docs/guides/operations.md`. */
-const PAGE = /(?:"([^"\\\n]+)\\?" in )?\b(docs\/[\w/-]+\.md)/g;
+const shippedFiles = ['src', 'raft', 'deploy']
+  .flatMap((folder) =>
+    readdirSync(join(root, folder), { recursive: true, encoding: 'utf8' }).map((name) => join(folder, name)),
+  )
+  .filter((file) => statSync(join(root, file)).isFile())
+  .map((file) => ({ file, text: read(file) }));
 
-test('messages, comments and shipped files cite only existing pages and headings', () => {
-  const missing = ['src', 'raft', 'deploy']
-    .flatMap((folder) =>
-      readdirSync(join(root, folder), { recursive: true, encoding: 'utf8' }).map((name) =>
-        join(folder, name),
-      ),
-    )
-    .filter((file) => statSync(join(root, file)).isFile())
-    .flatMap((file) =>
-      [...read(file).matchAll(PAGE)].map(([, heading, page = '']) => ({ file, heading, page })),
-    )
-    .filter(
-      ({ heading, page }) =>
-        !documents.includes(page) || (heading !== undefined && !read(page).includes(`# ${heading}\n`)),
-    );
+/** The constants that hold the path of a page, such as `LAN_GUIDE`. */
+const pageConstants = new Map(
+  shippedFiles.flatMap(({ text }) =>
+    [...text.matchAll(/const (\w+) = '(docs\/[\w/-]+\.md)'/g)].map(([, name, page]) => [name, page]),
+  ),
+);
+
+/** `PAGE`, `PAGE#anchor`, `"Heading" in PAGE` or `steps 3 and 6 of PAGE`. */
+const CITATION =
+  /(?:"([^"\\\n]+)\\?" in |steps? (\d+(?:(?:,| and| to) \d+)*) (?:of|in) )?\b(docs\/[\w/-]+\.md)(?:#([\w-]+))?/g;
+
+const citations = shippedFiles.flatMap(({ file, text }) =>
+  [
+    ...text.replaceAll(/\$\{(\w+)\}/g, (whole, name) => pageConstants.get(name) ?? whole).matchAll(CITATION),
+  ].map(([, heading, steps, page = '', anchor]) => ({ file, page, heading, anchor, steps })),
+);
+
+test('messages, comments and shipped files cite only existing pages, headings and anchors', () => {
+  const missing = citations.filter(
+    ({ page, heading, anchor }) =>
+      !documents.includes(page) ||
+      (heading !== undefined && !read(page).includes(`# ${heading}\n`)) ||
+      (anchor !== undefined && !anchorsOf(page).includes(anchor)),
+  );
   expect(missing).toEqual([]);
+});
+
+test('no source file assembles the path of a page, which would hide it from these checks', () => {
+  const assembling = shippedFiles.filter(({ text }) =>
+    /\bdocs\/(guides|reference|internals)\/\$\{/.test(text),
+  );
+  expect(assembling.map(({ file }) => file)).toEqual([]);
+});
+
+/** The text of each list item, heading or table row of a document that has this number. */
+function stepsOf(document: string, number: string): readonly string[] {
+  return read(document).match(new RegExp(`(?<=^(?:#+ |\\| )?${number}\\.? ).*`, 'gm')) ?? [];
+}
+
+test('the steps that messages cite by number are still the intended ones', () => {
+  const cited = citations.flatMap(({ page, steps }) =>
+    (steps?.match(/\d+/g) ?? []).map((number) => stepsOf(page, number)),
+  );
+  expect(cited).toEqual([
+    [expect.stringContaining('Detach Docker from flanneld')],
+    [expect.stringContaining('drop-in for Docker')],
+  ]);
+});
+
+test.each(documents)('%s refers only to its own numbered steps', (document) => {
+  const withoutLinks = read(document).replaceAll(/\[[^\]]*\]\([^)#][^)]*\)/g, '');
+  const numbers =
+    (withoutLinks.match(/\bsteps? \d+(?:(?:,| and| to) \d+)*/gi) ?? []).join().match(/\d+/g) ?? [];
+  expect(numbers.filter((number) => stepsOf(document, number).length === 0)).toEqual([]);
 });
 
 test('every failure case in docs/guides/operations.md has an effect and advice', () => {

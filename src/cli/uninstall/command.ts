@@ -56,17 +56,12 @@ export const uninstall: CommandSpec = {
 
 function requireOrdinaryHost({ directories }: Context, { installation, isRoot }: Uninstaller): void {
   const elsewhere = (text: string, page: string): TsflannelError =>
-    TsflannelError.of(
-      'cannot-uninstall',
-      EXIT.conflict,
-      `${text} Nothing was changed.`,
-      `Follow docs/guides/${page}.`,
-    );
+    TsflannelError.of('cannot-uninstall', EXIT.conflict, `${text} Nothing was changed.`, `Follow ${page}.`);
 
   if (existsSync(nodeDirectory(directories.runDir)))
-    throw elsewhere('Kubernetes runs the agent of this node.', 'kubernetes.md#remove');
+    throw elsewhere('Kubernetes runs the agent of this node.', 'docs/guides/kubernetes.md#remove');
   if (installation.kind === 'image')
-    throw elsewhere('This program runs from the container image.', 'removing.md#container-image');
+    throw elsewhere('This program runs from the container image.', 'docs/guides/removing.md#container-image');
   if (!isRoot)
     throw TsflannelError.of(
       'permission-denied',
