@@ -1,4 +1,4 @@
-/** The request `lists` and its response. docs/internals/container-lists.md describes the exchange. */
+/** The request `lists` and its response. docs/internals/design.md describes the exchange. */
 import type { ReplicaId } from '../../../raft/index.ts';
 import { MEMBERS_MAX } from '../../config/limits.ts';
 import {

@@ -1,6 +1,6 @@
 /**
  * Describes the nftables table of the transit tunnel. It admits a forwarded port only from the hosts that forward it
- * (its entries), keeps the client's address, and sends replies back through the entry. docs/internals/ports.md gives
+ * (its entries), keeps the client's address, and sends replies back through the entry. docs/internals/design.md gives
  * the reason for each rule. Pure.
  */
 
