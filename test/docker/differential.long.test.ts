@@ -1,6 +1,6 @@
 /**
  * Real Compose starts differential/compose.yaml on host a. Docker's own socket and DNS there must agree with
- * tsflannel's on host b, but for the differences in docs/reference/discovery.md. Only in the long run.
+ * tsflannel's on host b, but for the differences in docs/guides/proxies.md. Only in the long run.
  */
 import { once } from 'node:events';
 import { get } from 'node:http';
