@@ -1,6 +1,6 @@
 # A patch for the saved copy of flannel's DaemonSet, needed with WireGuard or without --flannel-rules, as after the takeover of
 # version 0.7.0. Each node removes tsflannel's routes, rules and CNI configuration before flanneld starts; a leftover filter would
-# drop the packets of nodes that join later. docs/guides/kubernetes.md has the commands.
+# drop the packets of nodes that join later. docs/guides/kube-flannel.md has the commands.
 metadata:
   # Lets the copy replace the DaemonSet, which has changed since.
   resourceVersion: null

@@ -1,4 +1,4 @@
-# A patch for flannel's DaemonSet that replaces flanneld with tsflannel. docs/guides/kubernetes.md has the commands.
+# A patch for flannel's DaemonSet that replaces flanneld with tsflannel. docs/guides/kube-flannel.md has the commands.
 #
 # The command, arguments, probes, init containers, ConfigMap and service account stay: /opt/bin/flanneld in the image starts the
 # agent. flanneld can run with all that is added here, because applying flannel's manifest again removes none of it.

@@ -146,7 +146,7 @@ describe('the manifest on a new cluster', { timeout: 3 * START_MS }, () => {
       cluster.plane.kubectl(`get ${DAEMON_SET} --output='jsonpath={..readinessProbe}{..livenessProbe}'`);
     const ofManifest = await probes();
     await stopRolloutAtNodeC();
-    await cluster.followPage('../reference/kubernetes.md', '"path": "/readyz"}');
+    await cluster.followGuide('"path": "/readyz"}');
     await cluster.rolledOut();
 
     await openTunnel();

@@ -1,5 +1,5 @@
 /**
- * Replaces an imitated kube-flannel under running pods, and goes back, by docs/guides/kubernetes.md. The nodes' FORWARD policy is
+ * Replaces an imitated kube-flannel under running pods, and goes back, by docs/guides/kube-flannel.md. The nodes' FORWARD policy is
  * DROP, so each node's variant of iptables must have flannel's accepts or the agent's at every moment.
  */
 import { join } from 'node:path';
@@ -101,7 +101,7 @@ describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
   test('node by node it disturbs no pod, and migrated nodes work beside those with flannel', async () => {
     await setStrategy({ type: 'OnDelete' });
     await expectSeamless(async () => {
-      await cluster.followGuide('takeover.yaml');
+      await cluster.followPage('kube-flannel.md', '[ -s flannel-ds.yaml ]');
       for (const name of NODE_NAMES) {
         await cluster.plane.kubectl(
           `delete pods --namespace=kube-flannel --field-selector=spec.nodeName=${name}`,
@@ -118,7 +118,7 @@ describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
   });
 
   test("the guide's command for large clusters sets the pace of the rollout", async () => {
-    await cluster.followPage('../reference/kubernetes.md', 'maxUnavailable');
+    await cluster.followPage('kube-flannel.md', 'maxUnavailable');
     const strategy = await cluster.plane.kubectl(`get ${DAEMON_SET} -o jsonpath={.spec.updateStrategy}`);
     expect(JSON.parse(strategy)).toEqual({
       type: 'RollingUpdate',
@@ -139,7 +139,7 @@ describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
   });
 
   test("on nodes as 0.7.0's takeover left them, the agent replaces the link and keeps the filters", async () => {
-    await cluster.followGuide('flannel-ds.yaml | kubectl replace');
+    await cluster.followPage('kube-flannel.md', 'flannel-ds.yaml | kubectl replace');
     await cluster.onNodes((node) =>
       node.shell(`
         install -D /etc/cni/net.d/10-flannel.conflist /run/tsflannel/kubernetes/cni.conflist
@@ -161,7 +161,7 @@ describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
   test("the current patch then gives the pods back to flannel's plugin", async () => {
     await cluster.node('node-a').shell('rm /etc/cni/net.d/10-flannel.conflist');
     await expectSeamless(async () => {
-      await cluster.followPage('../../CHANGELOG.md', 'restores the init containers');
+      await cluster.followPage('kube-flannel.md', 'restores the init containers');
       await setStrategy(ALL_AT_ONCE);
       await cluster.rolledOut();
     });
@@ -170,7 +170,7 @@ describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
   });
 
   test('going back leaves nothing of tsflannel, and flannel serves old and new pods', async () => {
-    await cluster.followPage('../reference/kubernetes.md', 'go-back.yaml');
+    await cluster.followPage('kube-flannel.md', 'go-back.yaml');
     await setStrategy(ALL_AT_ONCE);
     await cluster.rolledOut();
     expect(await cluster.ownState()).toBe('');
@@ -188,7 +188,7 @@ describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
 
   test('on all nodes at once it disturbs no pod', async () => {
     await expectSeamless(async () => {
-      await cluster.followGuide('takeover.yaml');
+      await cluster.followPage('kube-flannel.md', '[ -s flannel-ds.yaml ]');
       await cluster.rolledOut();
     });
   });

@@ -69,7 +69,7 @@ export function flannelFound(evidence: string): TsflannelError {
     'flannel-on-node',
     EXIT.conflict,
     `${evidence}, and two daemons must not manage one node's network. Nothing was changed.`,
-    'To replace flannel, delete this DaemonSet and follow docs/guides/kubernetes.md. If flannel no longer runs, set TSFLANNEL_ADOPT_FLANNEL=true in this DaemonSet.',
+    'To replace flannel, delete this DaemonSet and follow docs/guides/kube-flannel.md. If flannel no longer runs, set TSFLANNEL_ADOPT_FLANNEL=true in this DaemonSet.',
   );
 }
 

@@ -125,7 +125,7 @@ export const KUBERNETES_PROBLEMS = {
     text: ({ path, settings }) =>
       `New pods get a default route through their node, and not these settings of ${path}: ${list(settings)}.`,
     fix: () =>
-      "If pods need the settings, use flannel's plugin, as takeover.yaml does (docs/guides/kubernetes.md). Otherwise remove them from the ConfigMap's cni-conf.json and any copy on the node, and restart the DaemonSet.",
+      "If pods need the settings, use flannel's plugin, as takeover.yaml does (docs/guides/kube-flannel.md). Otherwise remove them from the ConfigMap's cni-conf.json and any copy on the node, and restart the DaemonSet.",
   }),
   'cni-conf-unusable': define({
     title: "flannel's CNI configuration is unusable",
@@ -143,7 +143,7 @@ export const KUBERNETES_PROBLEMS = {
     text: ({ directory }) =>
       `${directory} has no CNI configuration for new pods, and with --flannel-cni the agent writes none.`,
     fix: () =>
-      `Delete the agent's pod, so that flannel's init containers run again. If the DaemonSet has none, see "Upgrade" in docs/guides/kubernetes.md.`,
+      `Delete the agent's pod, so that flannel's init containers run again. If the DaemonSet has none, see "Restore flannel's init containers" in docs/guides/kube-flannel.md.`,
   }),
   'pods-not-forwarded': define({
     title: 'Node does not forward the packets of pods',

@@ -56,7 +56,7 @@ async function requireNoAgentPod(context: Context): Promise<void> {
     'agent-in-pod',
     EXIT.conflict,
     'The agent of this node runs in a pod, and Kubernetes would start it again.',
-    'To go back to flannel or to remove tsflannel, change the DaemonSet as docs/guides/kubernetes.md describes.',
+    'To go back to flannel or to remove tsflannel, change the DaemonSet as docs/guides/kube-flannel.md or docs/guides/kubernetes.md describes.',
   );
 }
 
