@@ -107,7 +107,7 @@ describe.each(variants)(
         'a response',
         async () => /NXDOMAIN|Name:/.exec(await lookUp(router, 'db', agent.host.address))?.[0],
       );
-      // Without eBPF, root's dnsmasq cannot be told from a Docker that uses the same resolver (docs/reference/dns.md).
+      // Without eBPF, root's dnsmasq cannot be told from a Docker that uses the same resolver (docs/guides/dns.md).
       expect(response).toBe(isBlind && resolver === ROUTER ? 'Name:' : 'NXDOMAIN');
       await compose('prod@b', 'down');
 

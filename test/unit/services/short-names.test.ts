@@ -1,5 +1,5 @@
 /**
- * The rules for short names in docs/reference/dns.md, over generated hosts, projects and senders. The expected result is computed from
+ * The rules for short names in docs/guides/dns.md, over generated hosts, projects and senders. The expected result is computed from
  * the generated containers alone; the actual one from what each host's agent would announce about them.
  */
 import fc from 'fast-check';

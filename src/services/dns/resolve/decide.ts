@@ -1,6 +1,6 @@
 /**
  * Decides what to do with a DNS query. There is one function for each kind of name, and its cases follow the tables of
- * docs/reference/dns.md. What a name means to one container is in network-lookup.ts. Pure.
+ * docs/guides/dns.md. What a name means to one container is in network-lookup.ts. Pure.
  */
 import type { Ip } from '../../../lib/net/ip.ts';
 import { type ContainerNetworks, mayPassOn, networkAt } from '../../catalog/container-networks.ts';

@@ -1,5 +1,5 @@
 /**
- * What a name means within one network; docs/reference/dns.md has the rules as a table. On the shared network a short name
+ * What a name means within one network; docs/guides/dns.md has the rules as a table. On the shared network a short name
  * depends on who sent the query, so that it stays within the sender's Compose project. Pure.
  */
 
