@@ -1,5 +1,5 @@
 /**
- * Three hosts with real engines and Compose, and an application that is placed by hand, as in docs/reference/compose.md. Hosts a
+ * Three hosts with real engines and Compose, and an application that is placed by hand, as in docs/guides/compose.md. Hosts a
  * and b share a LAN, and c is behind a router. The router has a DNS server, and host a has dnsmasq on loopback.
  */
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -70,10 +70,7 @@ export async function followComposeGuide(
   resolver: string,
 ): Promise<Named<GuideHost>> {
   const host = await composeHosts(lab, which, resolver, true);
-  const override = codeBlock('../reference/compose.md', 'db: { scale: 0').replace(
-    'production',
-    `"\${STAGE}"`,
-  );
+  const override = codeBlock('compose.md', 'db: { scale: 0').replace('production', `"\${STAGE}"`);
   for (const [on, remote] of Object.entries({ a: 'db', b: 'web', c: 'web' })) {
     const { directory } = host(on).agent.host;
     writeFileSync(join(directory, 'compose.yaml'), STAGED_PROJECT);
