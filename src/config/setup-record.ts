@@ -7,7 +7,15 @@
 import { join } from 'node:path';
 import { StateFile } from '../lib/files/state-file.ts';
 import type { Ip } from '../lib/net/ip.ts';
-import { boolean, looseObject, nullable, oneOf, type Parsed, string } from '../lib/text/strict-json.ts';
+import {
+  boolean,
+  looseObject,
+  nullable,
+  oneOf,
+  optional,
+  type Parsed,
+  string,
+} from '../lib/text/strict-json.ts';
 import { parseAddressList } from './user-input.ts';
 
 export const SETUP_FILE = 'setup.json';
@@ -23,6 +31,8 @@ const setupRequest = looseObject({
   caDigest: nullable(string),
   /** The SHA-256 of the network configuration, which may hold a secret. */
   network: string,
+  /** The `TransportChoice` of `init`, which the digest does not show. Left out by 1.3.0 and earlier. */
+  transport: optional(string),
   peers: string,
   role: string,
   subnet: string,

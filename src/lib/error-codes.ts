@@ -150,6 +150,8 @@ export const ERROR_CODES = {
     'token-unknown': 'the cluster has no such token',
     'token-used-up': 'the token has reached its usage limit',
     'too-many-attempts': 'too many joins from this address have failed',
+    'unencrypted-public-path':
+      'the host would be the first to use a public address in an unencrypted cluster',
     'version-too-old':
       'a host runs a version that is too old to join, to vote, or to run beside the one being installed',
     'wrong-cluster':

@@ -76,7 +76,7 @@ describe('HTTPS through a rented server', { timeout: 400_000 }, () => {
   async function follow(words: string): Promise<void> {
     let token = '';
     for (const { host, line } of commands(GUIDE, words)) {
-      const typed = line.replace('TOKEN', token).replace(' --encryption wireguard', '');
+      const typed = line.replace('TOKEN', token).replace('--encryption wireguard', '--encryption none');
       const root = NAMES_OF_SERVER.includes(host) ? server : home;
       const output = await root.shell(`TSFLANNEL_TIMEOUT=60s ${typed}`);
       token = /tsf1\.\S+/.exec(output)?.[0] ?? token;
@@ -114,7 +114,6 @@ describe('HTTPS through a rented server', { timeout: 400_000 }, () => {
 
   test('Traefik passes the HTTP challenge, serves the application at home, and redirects HTTP', async () => {
     await follow('tsflannel init');
-    await server.shell('tsflannel config set AllowUnencrypted=true');
     await follow('network create');
     await follow('blog.yaml up');
     await expectServed();

@@ -55,7 +55,12 @@ esac`;
 const TSFLANNEL = `#!/bin/sh
 [ "$1" = status ] || [ "$1" = members ] || echo "$*" >>calls
 if [ -e "fails-$1-$2" ]; then cat "fails-$1-$2" >&2; exit 1; fi
+if [ "$1" = join ] && [ -e public ] && [ ! -e ../setting ]; then
+  echo 'Encrypt, or run "tsflannel config set AllowUnencrypted=true" there instead.' >&2; exit 6
+fi
 case "$1 $2" in
+  'config set') echo "$3" >../setting ;;
+  'config get') if [ "$3" = Backend.Type ]; then cat backend 2>/dev/null || echo host-gw; else echo 51820; fi ;;
   'status --json') [ -e responds ] && echo '{"cluster":{"id":"c1"},"raft":{"role":"leader"}}' ;;
   init* | join* | agent*) touch responds ;;
   'members --json') echo '[{"name":"voter"},{"name":"learner"}]' ;;
@@ -236,6 +241,57 @@ test('a voter without the command is not reported as stopped', async () => {
   addHost('a', FINISHED);
   rmSync(join(directory, 'a/usr/bin/tsflannel'));
   expect(await run('--join a b')).toMatchObject(failure(/at a: root has no command "tsflannel"/));
+});
+
+describe('a host with a public address', () => {
+  const PUBLIC: Files = { ...DOCKER, public: '' };
+  const settingsOn = (name: string) => callsOn(name).filter((call) => call.startsWith('config set'));
+
+  test.each([
+    [PUBLIC, ['config set Encryption=wireguard']],
+    [DOCKER, []],
+  ])(
+    'is the only reason to encrypt a new cluster, whose first host is private: %j',
+    async (files, settings) => {
+      addHost('a', DOCKER);
+      addHost('b', files);
+      addHost('c', files);
+      const result = await run('--init a b c');
+      expect(result).toMatchObject(SUCCESS);
+      expect(settingsOn('a')).toEqual(settings);
+      expect(result.stdout.includes('Open UDP port 51820')).toBe(files === PUBLIC);
+      for (const name of ['b', 'c']) expect(existsSync(join(directory, name, 'responds'))).toBe(true);
+    },
+  );
+
+  test.each([
+    ['--encryption none', {}],
+    ['--encryption=none', {}],
+    ['--backend host-gw', {}],
+    ['--config vxlan.json', { backend: 'vxlan' }],
+  ])('joins in clear text after %s', async (options, files) => {
+    addHost('a', { ...DOCKER, ...files });
+    addHost('b', PUBLIC);
+    expect(await run(`--init a b -- ${options}`)).toMatchObject(SUCCESS);
+    expect(settingsOn('a')).toEqual(['config set AllowUnencrypted=true']);
+  });
+
+  test('stops the run without WireGuard, and the advised option completes it', async () => {
+    addHost('a', { ...DOCKER, 'fails-config-set': 'The kernel of a has no WireGuard.' });
+    addHost('b', PUBLIC);
+    expect(await run('--init a b')).toMatchObject(failure(/no WireGuard.*"-- --encryption none"/s));
+    rmSync(join(directory, 'a/fails-config-set'));
+    write('a', { ...MEMBER, ...founder(true) });
+    expect(await run('--init a b -- --encryption none')).toMatchObject(SUCCESS);
+    expect(settingsOn('a').at(-1)).toBe('config set AllowUnencrypted=true');
+  });
+
+  test.each(['--init a b', '--join a b'])('changes no setting of an existing cluster in %s', async (line) => {
+    addHost('a', FINISHED);
+    addHost('b', PUBLIC);
+    expect(await run(line)).toMatchObject(failure(/config set AllowUnencrypted=true/));
+    expect(settingsOn('a')).toEqual([]);
+  });
 });
 
 describe('a new host', () => {

@@ -14,6 +14,7 @@ import type { FlannelHost } from '../../cluster/state/leases/flannel-host.ts';
 import type { LeaseOverview, MemberOverview } from '../../cluster/state/overview.ts';
 import type { SnapshotFile } from '../../cluster/state/snapshot-file.ts';
 import type { RawAgentOptions } from '../../config/agent-options.ts';
+import type { TransportChoice } from '../../config/clear-text.ts';
 import type { KubeSettings } from '../../config/kube-settings.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import type { Address, Contact } from '../../config/user-input.ts';
@@ -40,6 +41,8 @@ export interface StartOptions extends Directories {
 export interface InitOptions extends StartOptions {
   readonly peers: readonly Address[];
   readonly network: NetworkConfig;
+  /** What the user has chosen in `network`. Without a choice, a cluster on public addresses is encrypted. */
+  readonly transportChoice?: TransportChoice | null;
   /** Hosts of a flannel network, whose subnets are reserved until they join. Empty without `--import-flannel`. */
   readonly flannelHosts: readonly FlannelHost[];
   /** Credentials from `token generate`. Without them `init` creates the CA and the first token itself. */

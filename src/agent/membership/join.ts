@@ -38,6 +38,7 @@ import { writeFileAtomic } from '../../lib/files/atomic-file.ts';
 import type { JoinOptions } from '../control/local-api.ts';
 import { searchConnections } from './cut-connections.ts';
 import { databasePath, dataFiles, forgetMembership, loadMembershipFiles } from './data-directory.ts';
+import { unprotectedUplink } from './default-encryption.ts';
 import {
   discardBackups,
   keepDiscardedState,
@@ -67,6 +68,8 @@ interface Join {
   readonly options: JoinOptions;
   readonly token: JoinToken;
   readonly contacts: readonly Endpoint[];
+  /** Whether this host was a member until the cluster was recovered, or removed it for being offline. */
+  readonly isReturning: boolean;
   /** Aborts when the command times out. */
   readonly signal: AbortSignal;
 }
@@ -96,7 +99,9 @@ export async function joinExisting(
   const step = joinStep(stored, file?.state === 'member' && (await isOfEpoch(token, file, contacts)));
   if (step.kind === 'run') return await resumeMember(resources, step, given);
   if (contacts.length === 0) throw new TsflannelError(unresolved(given));
-  const join = { resources, options, token, contacts, signal: AbortSignal.timeout(options.timeoutMs) };
+  const isReturning = found.file?.state === 'member';
+  const signal = AbortSignal.timeout(options.timeoutMs);
+  const join = { resources, options, token, contacts, isReturning, signal };
   try {
     return await (step.kind === 'join'
       ? joinAsNew(join, identity, step.requestId, expired)
@@ -238,7 +243,7 @@ function requireOtherHost({ resources, contacts }: Join): void {
 }
 
 async function askToJoin(
-  { resources, options, token, contacts, signal }: Join,
+  { resources, options, token, contacts, isReturning, signal }: Join,
   identity: Identity,
   requestId: string,
   accepts: JoinParameters['accepts'],
@@ -249,7 +254,8 @@ async function askToJoin(
     const address = ownAddress(selection, family);
     return address && { ...address, isConfigured: (family === 4 ? publicIp : publicIpv6) !== null };
   };
-  const host = { identity, name, port, own, role: options.role };
+  const uplink = isReturning ? null : unprotectedUplink(resources);
+  const host = { identity, name, port, own, uplink, role: options.role };
   const warn = options.showWarning ?? ((text: string) => options.log.warn('join-waiting', text));
   const hint = { text: addressHint(contacts, resources.watcher.interfaces), warn };
   return await joinCluster({ token, contacts, requestId, accepts, ...host, hint }, signal);

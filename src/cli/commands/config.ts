@@ -2,7 +2,9 @@
 
 import { existsSync } from 'node:fs';
 import type { ChangedConfig, ConfigHistoryEntry } from '../../api/answers.ts';
+import { transportChoice } from '../../config/clear-text.ts';
 import { type Assignment, applyAssignments, parseAssignment } from '../../config/config-assignments.ts';
+import type { EncryptionConfig } from '../../config/encryption.ts';
 import { CONFIG_BYTES_MAX } from '../../config/limits.ts';
 import {
   type ConfigDifference,
@@ -14,6 +16,8 @@ import {
 import { requireSetting, settingValue } from '../../config/setting-values.ts';
 import { parseInteger } from '../../config/user-input.ts';
 import { orThrow, TsflannelError } from '../../lib/errors.ts';
+import { parseIp } from '../../lib/net/ip.ts';
+import { isPublic } from '../../lib/net/public-path.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import {
@@ -69,11 +73,30 @@ const set: CommandSpec = {
     const [path = ''] = words;
     if (words.length > 1 || (parseAssignment(path) !== undefined && !existsSync(path)))
       return await assign(context, words.map(readAssignment));
-    const config = await readConfig(context, path);
+    const text = await readInputFile(path, CONFIG_BYTES_MAX);
+    const written = parseConfig(context, text);
+    const kept = transportChoice({}, text) === null ? await neededEncryption(context) : null;
+    const config = { ...written, ...kept };
     const yes = context.flags.isOn(YES);
-    return await change(context, config, () => context.ask('configSet', { config, yes }));
+    const apply = (): Promise<ChangedConfig> => context.ask('configSet', { config, yes });
+    return await change(context, config, apply, kept === null ? [] : [STAYS_ENCRYPTED]);
   },
 };
+
+/**
+ * The encryption settings of a cluster with public addresses; null for any other or an unencrypted one. A file that makes
+ * no choice keeps them, because `init` has encrypted the cluster for the same file.
+ */
+async function neededEncryption(context: Context): Promise<EncryptionConfig | null> {
+  const { data } = await context.ask('configGet', {});
+  const { Encryption, WireGuard } = orThrow(networkConfigFromJson(data.config)).config;
+  if (Encryption === undefined || WireGuard === undefined) return null;
+  const members = (await context.ask('members', {})).data;
+  const isNeeded = members.some(({ publicIp, publicIpv6 }) =>
+    isPublic(parseIp(publicIp ?? publicIpv6 ?? '') ?? null),
+  );
+  return isNeeded ? { Encryption, WireGuard } : null;
+}
 
 function readAssignment(word: string, index: number): Assignment {
   const assignment = parseAssignment(word);
@@ -165,7 +188,7 @@ const validate: CommandSpec = {
   usage: 'validate <file>',
   summary: 'check a file without changing anything; needs no agent',
   async run(context, [path = '']) {
-    const config = await readConfig(context, path);
+    const config = parseConfig(context, await readInputFile(path, CONFIG_BYTES_MAX));
     context.output.report({ document: config, text: formatNetworkConfig(config) });
   },
 };
@@ -177,8 +200,8 @@ export const config: CommandGroup = {
 };
 
 /** Reads a network configuration file, and prints which of its keys are ignored. */
-async function readConfig({ output }: Context, path: string): Promise<NetworkConfig> {
-  const result = orThrow(parseNetworkConfig(await readInputFile(path, CONFIG_BYTES_MAX)));
+function parseConfig({ output }: Context, text: string): NetworkConfig {
+  const result = orThrow(parseNetworkConfig(text));
   for (const warning of result.warnings) output.remark(warning.text);
   return result.config;
 }

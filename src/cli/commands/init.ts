@@ -8,6 +8,7 @@ import type { InitOptions, InitReady, StartOptions } from '../../agent/control/l
 import { privateAddress } from '../../api/problems/nat-fault.ts';
 import { formatCredentials } from '../../cluster/admission/init-credentials.ts';
 import { parseToken } from '../../cluster/admission/token.ts';
+import { transportChoice } from '../../config/clear-text.ts';
 import { CONFIG_BYTES_MAX, DEFAULT_PORT, PEERS_MAX } from '../../config/limits.ts';
 import {
   type NetworkConfig,
@@ -89,7 +90,7 @@ const NETWORK_OPTIONS: Readonly<Record<keyof NetworkOptions, OptionSpec<string>>
   encryption: textOption(
     'encryption',
     'none|wireguard|sites',
-    'encrypt all traffic, or only traffic between sites (default none)',
+    'encrypt all traffic, or only traffic between sites (default wireguard on public addresses, else none)',
   ),
   wireguardPort: textOption('wireguard-port', 'PORT', 'UDP port to open for encryption (default 51820)'),
   allowedSources: textOption('allowed-sources', 'CIDR,...', 'external hosts that may connect to containers'),
@@ -131,10 +132,10 @@ export const init: CommandSpec = {
     const caDigest = parseToken(credentials?.token ?? '')?.caDigest ?? null;
 
     return await setUpHost(context, {
-      given: { command: 'init', caDigest, network: network.network, peers },
+      given: { command: 'init', caDigest, peers, ...network },
       launch: (launcher, options) =>
         launcher.init({ ...adoptFlannel(flags, options), peers, credentials, ...network }),
-      report: (ready) => initReport(context, ready, network.network, peers),
+      report: (ready) => initReport(context, ready, network, peers),
       credentials: credentials && formatCredentials(credentials),
       resolvedOptions: peers.length > 0 ? [`--peers=${peers.map(addressText).join()}`] : [],
       notices,
@@ -162,7 +163,9 @@ function adoptFlannel(flags: Flags, options: StartOptions): StartOptions {
 /** Reads the network configuration from the options, and the file of `--config` or `--import-flannel`. */
 async function readNetwork(
   flags: Flags,
-): Promise<Pick<InitOptions, 'network' | 'flannelHosts'> & { readonly notices: readonly string[] }> {
+): Promise<
+  Pick<InitOptions, 'network' | 'flannelHosts' | 'transportChoice'> & { readonly notices: readonly string[] }
+> {
   const [dump, path] = [flags.get(IMPORT_FLANNEL), flags.get(CONFIG_FILE)];
   if (dump !== undefined && path !== undefined)
     throw usageError('--config cannot be used with --import-flannel: the dump contains the configuration.');
@@ -178,25 +181,32 @@ async function readNetwork(
 
   const file = path === undefined ? undefined : await readInputFile(path, CONFIG_BYTES_MAX);
   const result = networkConfigFromOptions(options, file);
-  if (result.ok)
-    return { network: result.config, flannelHosts: [], notices: result.warnings.map(({ text }) => text) };
-  throw path === undefined ? new TsflannelError(result.refusal) : errorInFile(path, result.refusal);
+  if (!result.ok)
+    throw path === undefined ? new TsflannelError(result.refusal) : errorInFile(path, result.refusal);
+  return {
+    network: result.config,
+    transportChoice: transportChoice(options, file),
+    flannelHosts: [],
+    notices: result.warnings.map(({ text }) => text),
+  };
 }
 
 /** The report of `init`. The printed join command sets up the other hosts in the same way as this one. */
 function initReport(
   context: Context,
   ready: InitReady,
-  asked: NetworkConfig,
+  { network: asked, transportChoice: choice }: Pick<InitOptions, 'network' | 'transportChoice'>,
   peers: readonly Address[],
 ): Report {
   const { clusterId, token, joinCommand, node, lease } = ready;
 
   const isNarrowed =
     isPartOf(ready.network.Network, asked.Network) || isPartOf(ready.network.IPv6Network, asked.IPv6Network);
-  const note = isNarrowed
-    ? '\n\nThe configured network contains addresses of hosts, so only the part above is used.'
-    : '';
+  const chosenPort = asked.WireGuard === undefined ? ready.network.WireGuard?.ListenPort : undefined;
+  const notes = [
+    isNarrowed ? 'The configured network contains addresses of hosts, so only the part above is used.' : [],
+    chosenPort === undefined ? [] : encryptionNote(chosenPort),
+  ].flat();
 
   const mode = context.flags.isOn(DOCKER) ? 'docker' : isDetached(context) ? 'detach' : 'foreground';
   const line = joinLineFor(joinCommand, mode);
@@ -207,13 +217,20 @@ function initReport(
   const hint = ip !== null && isPrivate(ip) && joinCommand.includes(ip) ? `\n${privateAddress(ip)}\n` : '';
 
   const ownIps = Object.values(networkInterfaces()).flatMap((all = []) => all.map(({ address }) => address));
-  const warnings = [unlistedHostWarning(peers, node, ownIps) ?? [], closingWarning(ready) ?? []].flat();
+  // A backend on public addresses may be recorded as `AllowUnencrypted`, but its user has yet to see the warning.
+  const isExposed = choice === 'backend' && ready.network.AllowUnencrypted;
+  const closing = closingWarning({ ...ready, ...(isExposed && { isExposed }) });
+  const warnings = [unlistedHostWarning(peers, node, ownIps) ?? [], closing ?? []].flat();
 
   return {
     warning: warnings.length === 0 ? undefined : warnings.join('\n\n'),
     document: { clusterId, token, joinCommand, node, lease },
-    text: `${readyText(ready)}${note}\n\nTo add a host, run this on it:\n\n  ${line}\n${hint}`,
+    text: [readyText(ready), ...notes, `To add a host, run this on it:\n\n  ${line}\n${hint}`].join('\n\n'),
   };
+}
+
+function encryptionNote(port: number): string {
+  return `The cluster uses public addresses, so container traffic is encrypted with WireGuard.\nOpen UDP port ${port} between the hosts, also in the provider's firewall.`;
 }
 
 function isPartOf(part: Cidr | undefined, whole: Cidr | undefined): boolean {

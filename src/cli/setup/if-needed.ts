@@ -13,6 +13,7 @@ import {
   readAgentOptions,
   resolveAgentOptions,
 } from '../../config/agent-options.ts';
+import type { TransportChoice } from '../../config/clear-text.ts';
 import { configDifferences, type NetworkConfig } from '../../config/network-config.ts';
 import { readSetupRecord, type SetupRequest } from '../../config/setup-record.ts';
 import type { Address, Contact } from '../../config/user-input.ts';
@@ -27,6 +28,7 @@ export interface SetupArguments {
   /** The digest of the CA that the token or the credentials pin; null for `init` without credentials. */
   readonly caDigest: string | null;
   readonly network?: NetworkConfig;
+  readonly transportChoice?: TransportChoice | null;
   readonly peers?: readonly Address[];
   readonly contacts?: readonly Contact[];
   readonly role?: string | null;
@@ -35,11 +37,12 @@ export interface SetupArguments {
 
 /** The arguments in the form in which they are stored and compared. */
 export function requestOf(given: SetupArguments): SetupRequest {
-  const { command, caDigest, network, peers = [], role, subnets = [] } = given;
+  const { command, caDigest, network, transportChoice, peers = [], role, subnets = [] } = given;
   return {
     command,
     caDigest,
     network: network === undefined ? '' : createHash('sha256').update(canonicalJson(network)).digest('hex'),
+    ...(transportChoice !== undefined && { transport: transportChoice ?? '' }),
     peers: peers
       .map(({ ip }) => ip)
       .toSorted()
@@ -115,12 +118,17 @@ async function networkDifferences(
   given: SetupArguments,
   first: SetupRequest | null,
 ): Promise<readonly string[]> {
-  if (given.network === undefined || requestOf(given).network === first?.network) return [];
+  const { network, transport } = requestOf(given);
+  const isRepeated = network === first?.network && transport === (first.transport ?? transport);
+  if (given.network === undefined || isRepeated) return [];
   const cache = await readLeaseCache(join(dataDir, LEASE_CACHE_FILE));
   if (cache === null || cache === undefined) return ['the network configuration'];
-  return configDifferences(cache.snapshot.config, given.network).map(
-    ({ key, from, to }) => `${key} is ${from ?? 'not set'}, requested ${to ?? 'not set'}`,
-  );
+  // `init` adds these keys by itself. If its record is missing, as after an interruption, it may have been this command.
+  const mayHaveEncrypted = first === null && given.transportChoice === null;
+  const added = mayHaveEncrypted ? /^(AllowUnencrypted|Encryption|WireGuard\.)/ : /^AllowUnencrypted/;
+  return configDifferences(cache.snapshot.config, given.network)
+    .filter(({ key, to }) => to !== null || !added.test(key))
+    .map(({ key, from, to }) => `${key} is ${from ?? 'not set'}, requested ${to ?? 'not set'}`);
 }
 
 function argumentDifferences(request: SetupRequest, first: SetupRequest | null): readonly string[] {

@@ -20,6 +20,7 @@ import {
   oneOf,
   openObject,
   optional,
+  type Parsed,
   parseJsonBytes,
   string,
   text,
@@ -51,6 +52,8 @@ export const ADDRESS_LOOKUPS_MAX = 64;
 export const CONNECT_TARGETS_MAX = 16;
 /** The maximum number of replicas in one `roll-call` request. */
 export const ROLL_CALL_MAX = ADDRESS_LOOKUPS_MAX;
+/** The maximum number of IPv6 prefixes in a `join` request. */
+export const LINK_PREFIXES_MAX = 16;
 export const LIST_MAX = 1_024;
 const MESSAGE_LENGTH_MAX = 1_024;
 
@@ -79,6 +82,14 @@ const SIGNED = {
   proof: textUpTo(256),
 };
 
+/** The addresses of a joining host's container traffic, and the IPv6 prefixes of its link. */
+const uplink = openObject({
+  publicIp: nullable(address),
+  publicIpv6: nullable(address),
+  prefixes: list(cidr, LINK_PREFIXES_MAX),
+});
+export type Uplink = Parsed<typeof uplink>;
+
 const REQUESTS = {
   /** Asks a host which cluster it is in, and who leads. An ephemeral host adds its own replica id. */
   probe: { replica: optional(replicaId) },
@@ -97,6 +108,8 @@ const REQUESTS = {
     behindNat: flag,
     /** The address at which the joining host has called the leader. */
     reachedAt: optional(address),
+    /** Left out by a host that may add a public path to an unencrypted cluster; see first-public-path.ts. */
+    uplink: optional(uplink),
     /** The role from `--voter` or `--learner`; null leaves the choice to the cluster. */
     role: nullable(oneOf('voter', 'learner')),
     /** The highest feature level that the joining host supports. */

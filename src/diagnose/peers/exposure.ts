@@ -5,7 +5,7 @@ import { isPathUp } from '../../api/status.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
-import { isPrivate } from '../../lib/net/private-ranges.ts';
+import { isPublic } from '../../lib/net/public-path.ts';
 
 const VPN_KINDS: readonly (string | null)[] = ['tun', 'wireguard', 'xfrm', 'vti', 'vti6', 'ovpn', 'ovpn-dco'];
 
@@ -42,8 +42,4 @@ export function willBeExposed(
 
 function isAccepted({ Encryption, AllowUnencrypted }: NetworkConfig, uplink: Link | undefined): boolean {
   return Encryption !== undefined || AllowUnencrypted === true || isVpn(uplink);
-}
-
-function isPublic(ip: Ip | null): boolean {
-  return ip !== null && !isPrivate(ip);
 }

@@ -63,7 +63,7 @@ beforeAll(async () => {
   await shell(
     `systemctl stop docker.socket docker containerd; make_hosts; echo '${JSON.stringify(NETWORK)}' >network.json`,
   );
-  const { token } = await json('a', 'init --config network.json --detach');
+  const { token } = await json('a', 'init --config network.json --encryption none --detach');
   await shell(`
     for host in b c; do on $host tsflannel join ${token} 10.99.1.1 --learner --detach; done
     all_talk

@@ -57,8 +57,8 @@ test('init on an IPv6-only host prints a configuration that works', async () => 
   await six.stop();
 });
 
-test('init on a public address ends with a warning of unencrypted traffic', async () => {
-  const printed = await report(vps, ['init']);
+test('init with a backend on a public address ends with a warning of unencrypted traffic', async () => {
+  const printed = await report(vps, ['init', '--backend', 'host-gw']);
   expect(printed).toContain('between public addresses without encryption');
   expect(printed).not.toContain('private address');
 });

@@ -10,6 +10,7 @@ import { expect, test } from 'vitest';
 import { LEASE_CACHE_FILE, readLeaseCache } from '../../../src/cluster/state/leases/lease-cache.ts';
 import { passes, until } from '../../support/eventually.ts';
 import { Agent } from '../../support/lab/agent.ts';
+import { UNENCRYPTED } from '../../support/lab/cluster.ts';
 import { Home } from '../../support/lab/home.ts';
 import { ping } from '../../support/lab/probes.ts';
 import { useLab } from '../../support/lab/use-lab.ts';
@@ -39,7 +40,7 @@ useLab(async (lab) => {
   clone = new Agent(await home.host('clone', 52));
   e = new Agent(await away.host('e', 50));
   await home.forward(8472, c.host);
-  ({ token } = await a.init());
+  ({ token } = await a.init(UNENCRYPTED));
 });
 
 function leasedAt(expected: Readonly<Record<string, string>>): Promise<void> {

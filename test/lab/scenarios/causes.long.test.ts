@@ -13,7 +13,14 @@ import { becomes, passes, until } from '../../support/eventually.ts';
 import { containing, type Expected } from '../../support/expected.ts';
 import { FakeEngine } from '../../support/fakes/fake-engine.ts';
 import { Agent } from '../../support/lab/agent.ts';
-import { configFile, containers, healthy, type Named, routed } from '../../support/lab/cluster.ts';
+import {
+  configFile,
+  containers,
+  healthy,
+  type Named,
+  routed,
+  UNENCRYPTED,
+} from '../../support/lab/cluster.ts';
 import type { Container, L2, Lab } from '../../support/lab/lab.ts';
 import type { Namespace } from '../../support/lab/namespace.ts';
 import { dropOnHost, TUNNEL_FRAMES } from '../../support/lab/packet-drops.ts';
@@ -91,7 +98,7 @@ async function trafficReturns(): Promise<void> {
 test('a join through a switch without jumbo frames names the MTU that works', async () => {
   await siteB.ip('link set b-eth0 mtu 1500');
   for (const each of [a.host, b.host]) await sh(each, 'ethtool -K eth0 tso off gso off');
-  const { token } = await a.init(['--iface', 'eth0']);
+  const { token } = await a.init(['--iface', 'eth0', ...UNENCRYPTED]);
   const join = ['--iface', 'eth0'];
   const { text, fix } = await b.refused(['join', token, a.host.address, ...join, '--timeout', '2s']);
   expect(text).toContain('eth0 has MTU 9000');
@@ -104,6 +111,7 @@ test('a join through a switch without jumbo frames names the MTU that works', as
 });
 
 test('unencrypted traffic between public addresses gets one warning, which fails no command and can be accepted', async () => {
+  await a.json(['config', 'set', 'AllowUnencrypted=false']);
   await healthy([a, b]);
   await a.reports('unencrypted-traffic', { fix: 'AllowUnencrypted=true' });
   await b.reports('unencrypted-traffic');

@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../../support/lab/agent.ts';
-import { fourHosts } from '../../support/lab/cluster.ts';
+import { fourHosts, UNENCRYPTED } from '../../support/lab/cluster.ts';
 import { useLab } from '../../support/lab/use-lab.ts';
 
 const HOSTS = `
@@ -99,7 +99,7 @@ describe('init --peers on a host whose name has its LAN address', () => {
   });
 
   test('warns if no listed address is on this host, unless it is the --public-ip', async () => {
-    const words = ['--peers', '203.0.113.1,203.0.113.2,203.0.113.3', '--iface', 'eth0'];
+    const words = ['--peers', '203.0.113.1,203.0.113.2,203.0.113.3', '--iface', 'eth0', ...UNENCRYPTED];
     expect(await init(...words)).toMatch(/Warning: No address in --peers .*\n.*1:1 NAT, replace 10.99.1.11/);
     expect(await init(...words, '--public-ip', '203.0.113.1')).not.toContain('No address in --peers');
   });

@@ -18,6 +18,7 @@ import {
   routeHas,
   startCluster,
   startVoters,
+  UNENCRYPTED,
   unrouted,
   voters,
 } from '../../support/lab/cluster.ts';
@@ -181,7 +182,7 @@ if (process.env['TSFLANNEL_TEST_LONG'] === '1')
       const [first] = hosts;
       const config = configFile(first, { EnableIPv4: false, EnableIPv6: true, IPv6Network: 'fd05::/48' });
       const peers = hosts.map(({ address }) => `[${address}]`).join(',');
-      cluster = await startCluster(hosts, ['--config', config, '--peers', peers]);
+      cluster = await startCluster(hosts, ['--config', config, '--peers', peers, ...UNENCRYPTED]);
       box = await containers(lab, cluster.agents);
       await directPaths(cluster.agents);
     });

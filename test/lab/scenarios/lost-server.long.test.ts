@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { readOnce, until } from '../../support/eventually.ts';
 import type { Agent, InitResult } from '../../support/lab/agent.ts';
+import { UNENCRYPTED } from '../../support/lab/cluster.ts';
 import { ping } from '../../support/lab/probes.ts';
 import {
   quotedCommand,
@@ -49,7 +50,7 @@ async function addressesOf(agent: Agent): Promise<readonly unknown[]> {
 }
 
 test('the join command has the DNS name of the server, and a wrong name is reported', async () => {
-  const { token, joinCommand } = await vps.init(['--dns-name', SERVER_NAME]);
+  const { token, joinCommand } = await vps.init(['--dns-name', SERVER_NAME, ...UNENCRYPTED]);
   expect(joinCommand).toBe(`tsflannel join ${token} ${SERVER_NAME}`);
   await vps.ask('networkCreate', { name: 'shop', subnet: null, internal: false });
   early = join(vps.host.directory, 'early.snapshot');

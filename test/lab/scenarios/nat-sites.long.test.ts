@@ -9,6 +9,7 @@ import { expect, test } from 'vitest';
 import type { Member } from '../../../src/api/answers.ts';
 import { becomes, passes } from '../../support/eventually.ts';
 import { Agent } from '../../support/lab/agent.ts';
+import { UNENCRYPTED } from '../../support/lab/cluster.ts';
 import { Home } from '../../support/lab/home.ts';
 import { useLab } from '../../support/lab/use-lab.ts';
 
@@ -31,7 +32,7 @@ useLab(async (lab) => {
   const second = { l2: home.lan, address: '169.254.0.2/32' };
   laptop = new Agent(await lab.host('laptop', { l2: wan, address: '192.0.2.40/24', gateway, second }));
   await cloud.forward(6473, a.host);
-  ({ token } = await a.init());
+  ({ token } = await a.init(UNENCRYPTED));
 });
 
 function recorded(name: string, expected: Partial<Member>): Promise<void> {

@@ -7,6 +7,7 @@
 import { test } from 'vitest';
 import { until } from '../../support/eventually.ts';
 import { Agent } from '../../support/lab/agent.ts';
+import { UNENCRYPTED } from '../../support/lab/cluster.ts';
 import { Home } from '../../support/lab/home.ts';
 import type { Namespace } from '../../support/lab/namespace.ts';
 import { ping } from '../../support/lab/probes.ts';
@@ -27,7 +28,7 @@ useLab(async (lab) => {
   vps = new Agent(await lab.host('vps', { l2: rented, address: '203.0.113.10/24', gateway: '203.0.113.1' }));
   nas = new Agent(await home.host('nas', 50));
   for (const port of [6473, 8472]) await home.forward(port, nas.host);
-  const { token } = await vps.init();
+  const { token } = await vps.init(UNENCRYPTED);
   await nas.join(token, [vps.host.address], ['--iface', 'eth0', '--public-ip', home.publicIp]);
   await connected();
 });

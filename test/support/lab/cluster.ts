@@ -63,8 +63,16 @@ export function configFile(host: Host, config: object): string {
   return path;
 }
 
-/** A network of both address families. */
-export const DUAL_STACK: object = { Network: '10.5.0.0/16', EnableIPv6: true, IPv6Network: 'fd05::/48' };
+/** A network of both address families. It trusts the router, across which the addresses of `addIpv6` count as public. */
+export const DUAL_STACK: object = {
+  Network: '10.5.0.0/16',
+  EnableIPv6: true,
+  IPv6Network: 'fd05::/48',
+  AllowUnencrypted: true,
+};
+
+/** The options of `init` for a cluster on public addresses that uses VXLAN, and so needs no kernel with WireGuard. */
+export const UNENCRYPTED: readonly string[] = ['--encryption', 'none'];
 
 /** Finds something by the name of its host, as in `agent('a')`. */
 export type Named<T> = (name: string) => T;

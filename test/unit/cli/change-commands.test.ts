@@ -123,6 +123,24 @@ describe('config set', () => {
     ]);
   });
 
+  test.each([
+    ['keeps', '203.0.113.10', {}],
+    ['ends', '203.0.113.10', { Encryption: 'none' }],
+    ['ends', '203.0.113.10', { Backend: { Type: 'host-gw' } }],
+    ['ends', '10.0.0.11', {}],
+  ])('%s the encryption of a cluster at %s for a file with %j', async (outcome, publicIp, keys) => {
+    const encrypted = { ...config, Encryption: 'wireguard', WireGuard: { ListenPort: 51830 } };
+    const member = { id: 'a'.repeat(32), name: 'vps', publicIp, role: 'voter', leader: true } as const;
+    const { asked } = await agent({
+      configGet: async () => ({ data: { revision: 1, config: encrypted }, staleMs: 0 }),
+      members: async () => ({ data: [{ ...member, lastContactMs: 0, matchIndex: 1 }], staleMs: 0 }),
+    });
+    const path = file('net.json', JSON.stringify({ Network: '10.5.0.0/16', ...keys }));
+    expect((await text(['config', 'set', path])).includes('stays encrypted')).toBe(outcome === 'keeps');
+    const sent = JSON.stringify(asked('configSet'));
+    expect(/"Encryption":"wireguard".*51830/.test(sent)).toBe(outcome === 'keeps');
+  });
+
   test('exits 9 for a change that needs --yes', async () => {
     await agent({
       configSet: refusing('config-moves-leases', EXIT.unsafe, 'It would move host-b.', 'Use --yes.'),

@@ -1,0 +1,80 @@
+/**
+ * Clusters of the previous release, which has not encrypted them by default. test/guest has the cases that need WireGuard.
+ *
+ *     office 10.0.0.10, desk .11 ── router ── 203.0.113.10 vps, .11 spare
+ */
+import { afterAll, expect, test } from 'vitest';
+import { Agent, executable } from '../../support/lab/agent.ts';
+import { containers, routed } from '../../support/lab/cluster.ts';
+import type { Lab } from '../../support/lab/lab.ts';
+import { reaches } from '../../support/lab/probes.ts';
+import { quotedCommand } from '../../support/lab/rented-server.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { unpackReleasedBuild } from '../../support/releases/build.ts';
+import { OLDEST_SUPPORTED } from '../../support/releases/releases.ts';
+
+const release = await unpackReleasedBuild(OLDEST_SUPPORTED);
+afterAll(() => release[Symbol.asyncDispose]());
+
+let lab: Lab;
+let office: Agent;
+let desk: Agent;
+let vps: Agent;
+let spare: Agent;
+
+useLab(async (created) => {
+  lab = created;
+  const [lan, rented] = await Promise.all([lab.l2('lan'), lab.l2('rented')]);
+  await lab.router('router', [
+    { l2: lan, address: '10.0.0.1/24' },
+    { l2: rented, address: '203.0.113.1/24' },
+  ]);
+  const [inside, outside] = [
+    { l2: lan, gateway: '10.0.0.1' },
+    { l2: rented, gateway: '203.0.113.1' },
+  ];
+  office = new Agent(await lab.host('office', { ...inside, address: '10.0.0.10/24' }));
+  desk = new Agent(await lab.host('desk', { ...inside, address: '10.0.0.11/24' }));
+  vps = new Agent(await lab.host('vps', { ...outside, address: '203.0.113.10/24' }));
+  spare = new Agent(await lab.host('spare', { ...outside, address: '203.0.113.11/24' }));
+});
+
+async function initAndUpgrade(agent: Agent, options: readonly string[] = []): Promise<void> {
+  agent.executable = release.executable;
+  await agent.init(options);
+  agent.executable = executable();
+  await agent.restart();
+}
+
+test.each([[[]], [['--encryption', 'none']]])(
+  '--if-needed accepts an unencrypted cluster on a public address with its options %j',
+  async (options) => {
+    await initAndUpgrade(spare, options);
+    expect(await spare.json(['init', '--if-needed', ...options])).toMatchObject({ changed: false });
+    expect(await spare.json(['config', 'get', 'Encryption'])).toBe('none');
+    await spare.stop();
+    await spare.json(['down', '--purge', '--yes']);
+  },
+);
+
+test('a private host joins, and a public one only after the advised setting, with the token that was refused', async () => {
+  await initAndUpgrade(office);
+  await desk.join(await office.createToken(), [office.host.address]);
+
+  const { token } = await office.json<{ token: string }>(['token', 'create', '--uses', '1']);
+  const { code, text, fix } = await vps.refused(['join', token, office.host.address]);
+  expect([code, text]).toEqual(['unencrypted-public-path', expect.stringContaining('203.0.113.10')]);
+  await office.hasMembers(['desk', 'office']);
+
+  await office.json(quotedCommand(fix.slice(fix.indexOf('If you trust'))));
+  await vps.join(token, [office.host.address]);
+  await routed([office, vps]);
+  const box = await containers(lab, [office, vps]);
+  await reaches(box('vps'), box('office').address);
+});
+
+test('a cluster that has a public path admits a further public host', async () => {
+  await office.json(['config', 'set', 'AllowUnencrypted=false']);
+  await spare.join(await office.createToken(), [office.host.address]);
+  await spare.reports('unencrypted-traffic');
+});
