@@ -31,7 +31,7 @@ export class ConntrackUpkeep implements AsyncDisposable {
     this.#ordinaryPackets = ordinaryPackets;
   }
 
-  /** Repairs all remaining connections. The programs must have been detached before. */
+  /** Repairs all remaining connections. The programs must have stopped forwarding before. */
   async [Symbol.asyncDispose](): Promise<void> {
     using _conntrack = this.#conntrack;
     await this.#repair([this.#round - 1, this.#round]);

@@ -135,6 +135,11 @@ export class FlowCache implements Disposable {
     this.#settings.update(u32(0), this.#settingsValue);
   }
 
+  /** Leaves all further packets to the ordinary path. */
+  stop(): void {
+    for (const family of FAMILIES) this.setRanges(family, []);
+  }
+
   /** Sets the address ranges whose packets the programs handle. An address family without ranges is ignored. */
   setRanges(family: Family, ranges: readonly Cidr[]): void {
     for (let index = 0; index < RANGES; index++) {

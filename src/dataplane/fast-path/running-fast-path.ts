@@ -1,6 +1,12 @@
 /**
  * The fast path while it is on: a cache of connections in eBPF, which takes their packets from a container's veth straight to
- * the uplink, and back. docs/internals/fast-path.md explains the design.
+ * the uplink, and back. The programs only repeat what the ordinary path has just done, and need no agent to admit a
+ * connection:
+ *
+ * 1. forward-program.ts notes how a packet arrived.
+ * 2. The packet passes all rules, and admission-table.ts marks it if its connection qualifies.
+ * 3. learn-program.ts records how it left. Once both directions have passed, the record becomes a verdict.
+ * 4. forward-program.ts forwards the packets that match a verdict.
  */
 import type { FastPathStatus } from '../../api/fast-path.ts';
 import { Cleanup } from '../../lib/async/cleanup.ts';
@@ -37,15 +43,19 @@ export class RunningFastPath {
     this.#cleanup = cleanup;
     const cache = new FlowCache();
     cleanup.add({ close: () => cache[Symbol.dispose]() });
-    const upkeep = cleanup.add(new ConntrackUpkeep(cache));
     // `failure` reports the errors of background work.
     const onError = (): void => undefined;
+    // The parts close in reverse order. Detaching comes after conntrack's repair, because it waits for every processor at
+    // each interface, and so can outlast the time that the agent has to stop.
+    this.#attachments = cleanup.add(new Attachments(cache, onError));
+    cleanup.add({ close: () => host.windowChecks.resume() });
+    const upkeep = cleanup.add(new ConntrackUpkeep(cache));
     const endRound = async (): Promise<void> => {
       await host.windowChecks.suspend(this.#ranges);
       await upkeep.endRound();
     };
     this.#rounds = cleanup.add(new Worker({ run: endRound, intervalMs: ROUND_MS, onError }));
-    this.#attachments = cleanup.add(new Attachments(cache, onError));
+    cleanup.add({ close: () => cache.stop() });
     this.#cache = cache;
   }
 

@@ -81,8 +81,8 @@ export class WindowChecks {
   }
 
   /**
-   * Restores the sysctls after the fast path's eBPF programs are detached. Open connections between containers stay
-   * exempt from the checks.
+   * Restores the sysctls after the fast path's eBPF programs have stopped forwarding. Open connections between containers
+   * stay exempt from the checks.
    */
   resume(): Promise<void> {
     return this.#enqueue(async () => {

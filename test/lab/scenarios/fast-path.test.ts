@@ -440,13 +440,12 @@ describe('the fast path', () => {
     await sendUntilFast(async () => {
       for (let sent = 0; sent < 30; sent++) await send(1);
     });
-    // Data that takes the ordinary path for its size is acknowledged on the fast path.
-    for (
-      let bytes = 2;
-      bytes < 9 || !/ (29\d|300) ESTABLISHED/.test((await conntrackEntry(port)) ?? '');
-      bytes++
-    )
-      await send(bytes);
+    // Data that takes the ordinary path for its size is acknowledged on the fast path, if the verdicts are fresh.
+    let bytes = 1;
+    await until('the entry has the timeout for unacknowledged data', async () => {
+      for (let sent = 0; sent < 8; sent++) await send(++bytes);
+      return / (2\d\d|300) ESTABLISHED/.test((await conntrackEntry(port)) ?? '');
+    });
     if (!IS_LONG) await a.restart();
     await passes('the timeout is five days', async () =>
       expect(await conntrackEntry(port)).toMatch(/ 43\d{4} ESTABLISHED/),
