@@ -20,7 +20,7 @@ npm run --silent build
 mkdir -p "$folder"
 # No times or owners, so that the same commit gives the same bytes.
 tar --create --sort=name --mtime=@0 --owner=0 --group=0 --numeric-owner --mode=go=u-w --transform='s|^|package/|' \
-  package.json LICENSE dist/src/main.js dist/src/program.cjs dist/src/program.licences.txt |
+  package.json LICENSE dist/src/main.js dist/src/program.cjs dist/src/program.licences.txt dist/src/quick |
   gzip -9n >"$folder/build.tgz"
 node dist/test/released/stored/record-hosts.js "$release" "$PWD"
 TSFLANNEL_RECORD_RELEASE=$release node_modules/.bin/vitest run test/released
