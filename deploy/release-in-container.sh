@@ -3,7 +3,8 @@
 #
 #   docker run --rm -v "$PWD:/clone" node:24 /clone/deploy/release-in-container.sh
 #
-# It builds in a copy, so the clone gets neither packages for Linux nor files that belong to root.
+# It builds in a copy, so the clone gets neither packages for Linux nor files that belong to root. Arguments
+# go to release.sh.
 set -eu
 clone=$(cd "$(dirname "$0")/.." && pwd)
 copy=$(mktemp -d)
@@ -11,7 +12,7 @@ trap 'rm -rf "$copy"' EXIT
 find "$clone" -mindepth 1 -maxdepth 1 ! -name node_modules ! -name dist ! -name out -exec cp -R -t "$copy" {} +
 cd "$copy"
 npm ci --ignore-scripts --no-audit --no-fund
-deploy/release/release.sh
+deploy/release/release.sh "$@"
 
 chown -R --reference="$clone" out
 rm -rf "$clone/out/$(readlink out/latest)" "$clone/out/latest"

@@ -1,7 +1,12 @@
 #!/bin/sh
 # Prints the directory of the release that has this clone's sources, and first builds it unless out/ has it.
 # It builds with Node and npm on Linux, or else in Docker. All other output goes to standard error.
+# With --quick, a release without Debian packages will do; see release.sh.
 set -eu
+case $* in
+  '' | --quick) option=$* ;;
+  *) echo 'usage: deploy/release/build-if-needed.sh [--quick]' >&2; exit 2 ;;
+esac
 unset CDPATH # cd would print the directory
 cd -- "$(dirname -- "$0")/../.."
 
@@ -21,6 +26,7 @@ is_intact() (
 find_release() {
   sources=$(deploy/release/sources.sh) || fail 'Cannot read the sources. See the error above.'
   for release in "$PWD"/out/[0-9]*; do
+    [ -n "$option" ] || ! grep -qsx quick "$release/.sources" || continue
     if grep -qsx "$sources" "$release/.sources" && is_intact "$release"; then return; fi
   done
   return 1
@@ -28,13 +34,15 @@ find_release() {
 
 build_with_node() {
   say "==> Building the release with Node. $DURATION"
-  bash -ec '. deploy/prepare/prepare.sh; need_writable_folders; need_node; need_packages; deploy/release/release.sh'
+  # shellcheck disable=SC2016 # bash expands this
+  bash -ec '. deploy/prepare/prepare.sh; need_writable_folders; need_node; need_packages; deploy/release/release.sh "$@"' bash ${option:+"$option"}
 }
 
 # With --init, Ctrl-C ends the container. SELinux would deny it the clone, and Git Bash would rewrite /clone.
 build_in_docker() {
   say "==> Building the release in Docker, with the image $IMAGE. $DURATION"
-  MSYS_NO_PATHCONV=1 docker run --rm --init --security-opt label=disable --volume "$PWD:/clone" $IMAGE /clone/deploy/release-in-container.sh
+  MSYS_NO_PATHCONV=1 docker run --rm --init --security-opt label=disable --volume "$PWD:/clone" $IMAGE \
+    /clone/deploy/release-in-container.sh ${option:+"$option"}
 }
 
 choose_builder() {

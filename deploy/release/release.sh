@@ -2,7 +2,14 @@
 # Builds all files of a release, with SHA256SUMS, in out/VERSION, and links out/latest to it. The directory appears only
 # when it is complete. Without dpkg-deb it has no Debian packages. With RELEASE_IMAGE, it has Kubernetes manifests
 # and a compose.yaml for that image. Its file .sources tells build-if-needed.sh what it was built from.
+#
+# With --quick it builds only what install-over-ssh.sh needs: no Debian packages, and archives that are 6 % larger.
 set -eu
+case $* in
+  '') is_quick='' ;;
+  --quick) is_quick=yes; export GZIP_LEVEL="${GZIP_LEVEL:-3}" ;;
+  *) echo 'usage: deploy/release/release.sh [--quick]' >&2; exit 2 ;;
+esac
 umask 022
 cd "$(dirname "$0")/../.."
 version=$(node -p "require('./package.json').version")
@@ -12,6 +19,7 @@ new=$(mktemp -d "$PWD/out/.new.XXXXXX")
 trap 'rm -rf "$new"' EXIT
 trap 'exit 1' HUP INT TERM
 deploy/release/sources.sh >"$new/.sources"
+[ -z "$is_quick" ] || echo quick >>"$new/.sources"
 
 # finish_tarball TARBALL: makes the changes that would harm a clone. There, "os" would make `npm ci` refuse a
 # contributor's Mac, and the manual's links to source files work.
@@ -34,7 +42,9 @@ tarball=$new/tsflannel-$version.tgz
 finish_tarball "$tarball"
 echo 'Packing the archives for x64 and arm64.' >&2
 for cpu in x64 arm64; do deploy/archive/build.sh "$tarball" "$new" "$cpu" >/dev/null; done
-if command -v dpkg-deb >/dev/null; then
+if [ -n "$is_quick" ]; then
+  echo 'Skipping the Debian packages. deploy/release/build-if-needed.sh adds them.' >&2
+elif command -v dpkg-deb >/dev/null; then
   echo 'Packing the Debian packages.' >&2
   for architecture in amd64 arm64; do deploy/debian/build.sh "$tarball" "$new" "$architecture" >/dev/null; done
 else

@@ -32,6 +32,7 @@ cp deploy/install-over-ssh.sh out/1.2.3
 echo "echo installed $(cat src/main.ts)" >out/1.2.3/install.sh
 cd out/1.2.3
 echo $sources >.sources
+[ "$*" != --quick ] || echo quick >>.sources
 touch tsflannel-1.2.3-linux-x64.tar.gz
 sha256sum install.sh *.gz >SHA256SUMS`;
 
@@ -87,6 +88,15 @@ test('builds once for the same sources, and says how long that takes', async () 
   put('notes.txt', 'not a source');
   expect(await install()).toMatchObject({ ...installed('first'), stderr: '' });
   expect(calls()).toEqual(['built with v24.0.0']);
+});
+
+test('a whole release serves a quick build, but a quick release does not serve a whole build', async () => {
+  const counts: number[] = [];
+  for (const option of [' --quick', ' --quick', '', '', ' --quick']) {
+    expect(await install(`deploy/release/build-if-needed.sh${option}`)).toMatchObject({ code: 0 });
+    counts.push(calls().length);
+  }
+  expect(counts).toEqual([1, 1, 2, 2, 2]);
 });
 
 test.each([
