@@ -22,6 +22,7 @@ import { measureMoves, movesTable } from './moves.ts';
 import { measureNames } from './names.ts';
 import { measureNeighbours, neighboursTable } from './neighbours.ts';
 import { measureNodes, nodesTable } from './nodes.ts';
+import { measureOperations } from './operations.ts';
 import { compareBuilds, comparisonTable } from './other-build.ts';
 import { packetsPlan } from './packet-plan.ts';
 import { packetTables } from './packet-table.ts';
@@ -91,6 +92,7 @@ const ports = isAsked('ports') && { ports: await measurePorts() };
 const changes = isAsked('changes') ? await measureChanges(values, progress) : [];
 const churn = isAsked('churn') ? await measureChurn(values, progress) : [];
 const jobs = isAsked('jobs') ? await measureJobs(values, progress) : [];
+const operations = isAsked('operations') ? await measureOperations(values, progress) : [];
 const moves = isAsked('moves') ? await measureMoves(values, progress) : [];
 const webUi = isAsked('web-ui') ? await measureWebUi(values, progress) : [];
 const fleetPlan = {
@@ -126,6 +128,7 @@ const figures = {
   ...(changes.length > 0 && { changes }),
   ...(churn.length > 0 && { churn }),
   ...(jobs.length > 0 && { jobs }),
+  ...(operations.length > 0 && { operations }),
   ...(moves.length > 0 && { moves }),
   ...(webUi.length > 0 && { webUi }),
   ...fleet,
@@ -137,7 +140,7 @@ const figures = {
 process.stdout.write(`${JSON.stringify(figures, null, 2)}\n`);
 if (swarm) process.stderr.write(swarmTables(swarm));
 process.stderr.write(
-  comparisonTable(comparisons) +
+  comparisonTable([...comparisons, ...operations]) +
     speedTable(replicas) +
     packetTables(packets) +
     applicationTable(applications) +

@@ -12,7 +12,7 @@ import { type Container, Lab } from '../support/lab/lab.ts';
 import { CrowdedCluster } from './crowded-cluster.ts';
 import { choose } from './packet-plan.ts';
 import { measureWork } from './process-work.ts';
-import { ratio, round, type Summary, sum, summary } from './statistics.ts';
+import { middleMean, ratio, round, type Summary, summary } from './statistics.ts';
 import { markdownTable } from './table.ts';
 
 const DNS_CLIENT = fileURLToPath(new URL('../support/dns-client.js', import.meta.url));
@@ -150,13 +150,6 @@ async function measureCosts(cluster: CrowdedCluster): Promise<Figures['cpuMs']> 
     costs[name] = round(middleMean(samples));
   }
   return costs;
-}
-
-/** The mean without the extremes, so that a rare garbage collection does not decide, and both starts and stops count. */
-function middleMean(values: readonly number[]): number {
-  const quarter = values.length >> 2;
-  const middle = values.toSorted((a, b) => a - b).slice(quarter, values.length - quarter);
-  return sum(middle) / middle.length;
 }
 
 async function toggler(cluster: CrowdedCluster, role: string, suffix: string): Promise<() => void> {

@@ -1,6 +1,8 @@
 /** Reads the kernel's CPU clocks, which are finer than the ticks of 10 ms in /proc. */
 import { readFileSync } from 'node:fs';
 import koffi from 'koffi';
+import { EXIT } from '../../src/lib/errors.ts';
+import type { Agent } from '../support/lab/agent.ts';
 
 const libc = koffi.load(null);
 const readClock: (clock: number, time: BigInt64Array) => number = libc.func('int clock_gettime(int, void *)');
@@ -10,6 +12,7 @@ const findClock: (pid: number, clock: Int32Array) => number = libc.func(
 const CLOCK_THREAD_CPUTIME_ID = 3;
 /** The calls that begin a turn without being measured, while the processor's caches fill. */
 const WARM_UP = 3;
+const COMMAND_MS_MAX = 600_000;
 
 /** The mean CPU time of `count` calls in this thread. */
 export function callMicroseconds(operation: () => void, count: number): number {
@@ -36,6 +39,19 @@ export function childrenCpuMs(pid: number): number {
   const stat = readFileSync(`/proc/${pid}/stat`, 'utf8');
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
   return (Number(fields[13]) + Number(fields[14])) * 10;
+}
+
+/**
+ * The CPU time of a command on an agent's host, with that of the programs that it starts. Bash reports it in milliseconds.
+ * Rejects unless the command succeeds, or only finds the host degraded.
+ */
+export async function commandCpuMs({ host, env }: Agent, command: readonly string[]): Promise<number> {
+  const timed = ['bash', '-c', 'TIMEFORMAT="%3U %3S"; time "$@"', 'bash', ...command];
+  const { code, stderr } = await host.tryRun(timed, { env, timeoutMs: COMMAND_MS_MAX });
+  const [, user, system] = /([\d.]+) ([\d.]+)\n$/.exec(stderr) ?? [];
+  if (code !== EXIT.ok && code !== EXIT.degraded)
+    throw new Error(`${command.join(' ')}: exit ${code}\n${stderr}`);
+  return Math.round((Number(user) + Number(system)) * 1_000);
 }
 
 function microseconds(clock: number): number {

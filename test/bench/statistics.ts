@@ -64,6 +64,13 @@ export function median(values: readonly number[]): number {
   return values.toSorted((a, b) => a - b)[values.length >> 1] ?? Number.NaN;
 }
 
+/** The mean without the extremes, so that a rare garbage collection or a periodic check does not decide. */
+export function middleMean(values: readonly number[]): number {
+  const quarter = values.length >> 2;
+  const middle = values.toSorted((a, b) => a - b).slice(quarter, values.length - quarter);
+  return sum(middle) / middle.length;
+}
+
 export interface Estimate {
   readonly mean: number;
   /** The standard error of the mean; null for a single sample. */
