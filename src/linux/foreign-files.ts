@@ -2,6 +2,7 @@
  * Reads files that other programs of this host have written. A file that is missing, too large or unreadable gives null
  * and no error, because an unknown setting is no reason to warn. Tests use another root than `/`.
  */
+import { readFileSync } from 'node:fs';
 import { lstat, readdir, readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 
@@ -23,6 +24,11 @@ export class HostFiles {
       // Files in procfs and sysfs do not report their real size, but are short enough to need no limit.
       return (await stat(full)).size > FILE_BYTES_MAX ? null : await readFile(full, 'utf8');
     });
+  }
+
+  /** The value of a sysctl such as `net/ipv4/ip_forward`. Reads synchronously, because the kernel answers from memory. */
+  sysctl(key: string): Promise<string | null> {
+    return orNull(async () => readFileSync(join(this.#root, 'proc/sys', key), 'utf8').trim());
   }
 
   /** The sorted names in a directory; empty if there is none. */

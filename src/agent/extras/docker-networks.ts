@@ -7,6 +7,7 @@
  * marker file is absent.
  */
 
+import { EventEmitter, once } from 'node:events';
 import { existsSync } from 'node:fs';
 import type { LocalNetworkState, NetworkContainer } from '../../api/networks.ts';
 import { problem } from '../../api/problems/catalogue.ts';
@@ -61,6 +62,8 @@ export interface LocalNetwork {
 
 /** How long a query waits for Docker before it reports the containers as unknown. */
 export const DOCKER_TIMEOUT_MS = 3_000;
+/** How much of that time a query waits for a change to its network that is under way. */
+const CHANGE_WAIT_MS = 1_000;
 /** The pause between two rounds of changes. */
 const ROUND_PAUSE_MS = 100;
 const PROPOSAL_TIMEOUT_MS = 10_000;
@@ -103,12 +106,13 @@ export class DockerNetworks implements AsyncDisposable {
   readonly #backoffs = new Map<string, Backoff>();
   /** The removed networks that Docker no longer has. Updated only while no network is being created. */
   #gone: readonly string[] = [];
+  readonly #events = new EventEmitter<{ reconciled: [] }>().setMaxListeners(0);
 
   constructor(options: DockerNetworksOptions) {
     const { log } = options;
     this.#options = options;
     this.#reconciler = new Worker({
-      run: (signal) => this.#reconcile(signal),
+      run: (signal) => this.#reconcile(signal).finally(() => this.#events.emit('reconciled')),
       onError: (err) => log.error('networks-not-updated', 'Cannot update the Docker networks.', { err }),
     });
     this.#confirmer = new Worker({
@@ -139,10 +143,16 @@ export class DockerNetworks implements AsyncDisposable {
     if (this.#gone.length > 0) this.#confirmer.wake();
   }
 
-  /** The state of a network, after reading Docker's containers again. Undefined if this host does not know the network. */
+  /**
+   * The state of a network, after reading Docker's containers again. Undefined if this host does not know the network.
+   * Waits briefly for a creation or removal, so that a command which polls for its end causes few reads.
+   */
   async inspect(id: string): Promise<LocalNetwork | undefined> {
     const { engine, clusterId } = this.#options;
-    const isFresh = await this.#refresh();
+    if (!this.states.has(id)) return undefined;
+    const signal = deadline(DOCKER_TIMEOUT_MS);
+    await this.#awaitChange(id);
+    const isFresh = await this.#refresh(signal);
     const plans = this.#plans();
     const plan = plans.find((one) => one.id === id);
     if (plan === undefined) return undefined;
@@ -172,9 +182,19 @@ export class DockerNetworks implements AsyncDisposable {
   }
 
   /** Reads Docker's state again. Resolves to false if that takes too long. */
-  async #refresh(): Promise<boolean> {
+  async #refresh(signal: AbortSignal = deadline(DOCKER_TIMEOUT_MS)): Promise<boolean> {
     const read = this.#options.engine.refresh().then(() => true);
-    return (await untilAborted(read, deadline(DOCKER_TIMEOUT_MS))) ?? false;
+    return (await untilAborted(read, signal)) ?? false;
+  }
+
+  async #awaitChange(id: string): Promise<void> {
+    const isChanging = (plan: NetworkPlan): boolean =>
+      plan.id === id &&
+      ['pending', 'removing'].includes(this.#stateOf(plan)) &&
+      this.#problemsOf(plan).length === 0;
+    const signal = deadline(CHANGE_WAIT_MS);
+    while (!signal.aborted && this.#plans().some(isChanging))
+      await once(this.#events, 'reconciled', { signal }).catch(() => undefined);
   }
 
   #hasMarker(): boolean {

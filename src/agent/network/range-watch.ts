@@ -4,7 +4,6 @@
  * DNS servers may be added later. The check changes nothing on the host.
  */
 
-import { isDeepStrictEqual } from 'node:util';
 import type { Problem } from '../../api/status.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import { occupiedRanges } from '../../dataplane/networks/placement.ts';
@@ -109,7 +108,8 @@ export class RangeWatch extends PeriodicCheck {
 
   async #hiddenPeers(ranges: readonly ClusterRange[], own: ReadonlySet<Ip>): Promise<readonly Ip[]> {
     const all = ranges.map(({ range }) => range);
-    if (isDeepStrictEqual(all, this.#searched)) return [];
+    this.#searched = this.#searched.filter((range) => all.includes(range));
+    if (this.#searched.length === all.length) return [];
     // Skip connections whose local address is in the range too: their peer may be a container of another host.
     const hidden = await this.#system.openConnections(own, ({ local, peer }) =>
       ranges.some((one) => isHidden(one, peer) && !cidrContains(one.range, local)),

@@ -165,7 +165,7 @@ async function readEngine(environment: ReadOptions['environment']): Promise<Part
   try {
     using client = await EngineClient.connect(socket.path, deadline(ENGINE_TIMEOUT_MS));
     const { networks, containers, unreadable } = await readNetworksAndContainers(client);
-    const stranded = await readStranded(client, { networks, unreadable });
+    const stranded = await readStranded(client, { networks, containers, unreadable });
     const info = await readEngineInfo(client);
     const ipv6Publishers = findIpv6Publishers(containers, networks);
     const state = { ...info, stranded, unreadable, networks: networks.map(withoutForeignLabels) };

@@ -157,7 +157,7 @@ export async function readSysctls(files: HostFiles, needs: HostNeeds): Promise<H
   ];
   const values: Record<string, string> = {};
   for (const key of new Set(keys)) {
-    const value = await line(files, `proc/sys/${key}`);
+    const value = await files.sysctl(key);
     if (value !== null) values[key] = value;
   }
   return values;

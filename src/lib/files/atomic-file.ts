@@ -4,7 +4,7 @@
  * The modes do not depend on the umask. A failed write leaves no temporary file, and its error names the target path,
  * not the temporary one.
  */
-import { constants, type Stats } from 'node:fs';
+import { closeSync, constants, fstatSync, openSync, readFileSync, type Stats } from 'node:fs';
 import { open, rename, stat, unlink } from 'node:fs/promises';
 import { basename, dirname, join, resolve } from 'node:path';
 import { type Serial, serial } from '../async/serial.ts';
@@ -97,17 +97,39 @@ async function syncDirectory(path: string): Promise<void> {
   await directory.sync();
 }
 
+/** O_NONBLOCK keeps `open` from blocking the agent if the path is a named pipe. */
+const READ_FLAGS: number = constants.O_RDONLY | constants.O_NONBLOCK;
+
 /** Reads a file. Undefined if it does not exist; empty if it is too long or not a regular file. */
 export async function readFileBounded(path: string, bytesMax: number): Promise<Uint8Array | undefined> {
   try {
-    // O_NONBLOCK keeps `open` from blocking the agent if the path is a named pipe.
-    await using file = await open(path, constants.O_RDONLY | constants.O_NONBLOCK);
-    const found = await file.stat();
-    if (!found.isFile() || found.size > bytesMax) return new Uint8Array();
-    const bytes = await file.readFile();
-    return bytes.length > bytesMax ? new Uint8Array() : bytes;
+    await using file = await open(path, READ_FLAGS);
+    const bytes = fits(await file.stat(), bytesMax) ? await file.readFile() : null;
+    return bytes === null || bytes.length > bytesMax ? new Uint8Array() : bytes;
   } catch (error) {
-    if (error instanceof Error && 'code' in error && error.code === 'ENOENT') return undefined;
-    throw error;
+    return unlessMissing(error);
   }
+}
+
+/** Like `readFileBounded`, for a file in memory, as under /run. It saves six trips through the thread pool. */
+export function readFileBoundedSync(path: string, bytesMax: number): Uint8Array | undefined {
+  let fd: number | undefined;
+  try {
+    fd = openSync(path, READ_FLAGS);
+    const bytes = fits(fstatSync(fd), bytesMax) ? readFileSync(fd) : null;
+    return bytes === null || bytes.length > bytesMax ? new Uint8Array() : bytes;
+  } catch (error) {
+    return unlessMissing(error);
+  } finally {
+    if (fd !== undefined) closeSync(fd);
+  }
+}
+
+function fits(found: Stats, bytesMax: number): boolean {
+  return found.isFile() && found.size <= bytesMax;
+}
+
+function unlessMissing(error: unknown): undefined {
+  if (error instanceof Error && 'code' in error && error.code === 'ENOENT') return undefined;
+  throw error;
 }

@@ -5,7 +5,7 @@
 import { rm } from 'node:fs/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { DecodeError, type Parser, parseJsonBytes } from '../text/strict-json.ts';
-import { readFileBounded, writeFileAtomic } from './atomic-file.ts';
+import { readFileBounded, readFileBoundedSync, writeFileAtomic } from './atomic-file.ts';
 
 export interface StateFormat<T> {
   readonly schema: Parser<T>;
@@ -39,24 +39,15 @@ export class StateFile<T> {
    * or else returns null.
    */
   async read(): Promise<T | null> {
-    const { schema, bytesMax, damaged } = this.#format;
-    const bytes = await readFileBounded(this.path, bytesMax);
-    this.#content = null;
-    try {
-      if (bytes !== undefined) this.#content = schema(parseJsonBytes(bytes, bytesMax));
-    } catch (error) {
-      if (!(error instanceof DecodeError)) throw error;
-      if (damaged !== undefined) throw damaged(this.path, error);
-    }
-    return this.#content;
+    return this.#parse(await readFileBounded(this.path, this.#format.bytesMax));
   }
 
   /**
-   * Like `read`, for a file that describes the running kernel: if it was written before the last boot, it counts
-   * as missing.
+   * Like `read`, for a file in the run directory that describes the running kernel: if it was written before the last
+   * boot, it counts as missing.
    */
   async readOfBoot(this: StateFile<T & { readonly bootId: string }>, bootId: string): Promise<T | null> {
-    const content = await this.read();
+    const content = this.#parse(readFileBoundedSync(this.path, this.#format.bytesMax));
     return content?.bootId === bootId ? content : null;
   }
 
@@ -72,6 +63,18 @@ export class StateFile<T> {
   /** Like `write`, but does not touch the disk if this is what the object has last read or written. */
   async update(content: T | null): Promise<void> {
     if (!isDeepStrictEqual(content, this.#content)) await this.write(content);
+  }
+
+  #parse(bytes: Uint8Array | undefined): T | null {
+    const { schema, bytesMax, damaged } = this.#format;
+    this.#content = null;
+    try {
+      if (bytes !== undefined) this.#content = schema(parseJsonBytes(bytes, bytesMax));
+    } catch (error) {
+      if (!(error instanceof DecodeError)) throw error;
+      if (damaged !== undefined) throw damaged(this.path, error);
+    }
+    return this.#content;
   }
 }
 

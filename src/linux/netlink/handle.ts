@@ -66,6 +66,8 @@ export interface Dump<T> {
 export class NetlinkHandle {
   readonly #socket: NetlinkSocket;
   readonly #writer = new MessageWriter();
+  readonly #links = new DumpCache<Link>(SEQ_MAX);
+  readonly #addresses = new DumpCache<IndexedAddress>(SEQ_MAX - 1);
   /** The cached lists of our routes, by family and protocol. */
   readonly #caches = new Map<string, DumpCache<RouteMessage>>();
   #seq: number;
@@ -99,6 +101,7 @@ export class NetlinkHandle {
         writer.attributeU32(IFLA.extMask, RTEXT_FILTER.skipStats);
       },
       decode: decodeLink,
+      cache: this.#links,
     });
   }
 
@@ -109,13 +112,14 @@ export class NetlinkHandle {
       answer: RTM.newAddress,
       write: (writer) => writer.zeros(ADDRESS_BYTES),
       decode: decodeAddress,
+      cache: this.#addresses,
     });
   }
 
   /** The routes of one protocol in all tables. Returns the same object as long as nothing has changed. */
   routesOf(family: Family, protocol: number): Promise<readonly RouteMessage[]> {
     const key = `${family} ${protocol}`;
-    const cache = this.#caches.get(key) ?? new DumpCache(SEQ_MAX - this.#caches.size);
+    const cache = this.#caches.get(key) ?? new DumpCache(SEQ_MAX - 2 - this.#caches.size);
     this.#caches.set(key, cache);
     // An older kernel does not filter by protocol and lists all routes.
     const decode = (data: Buffer) => (data[ROUTE_PROTOCOL_OFFSET] === protocol ? decodeRoute(data) : null);

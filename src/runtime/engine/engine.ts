@@ -5,9 +5,11 @@
  */
 
 import { existsSync } from 'node:fs';
+import { groupBy } from '../../lib/collections/group-by.ts';
+import { cached } from '../../lib/collections/immutable.ts';
 import { type Cidr, parseCidr } from '../../lib/net/cidr.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
-import { array, boolean, DecodeError, Fields, type Parser } from '../../lib/text/strict-json.ts';
+import { array, boolean, DecodeError, Fields } from '../../lib/text/strict-json.ts';
 import { type ListedContainer, parseContainer } from '../containers/containers.ts';
 import { resolveNetworkOwners } from '../containers/network-owners.ts';
 import { NETWORK_NAME, type RuntimeName } from '../names.ts';
@@ -15,6 +17,7 @@ import { runtimeOf } from '../runtimes.ts';
 import { type EngineClient, OBJECT_BYTES_MAX } from './engine-client.ts';
 import { dictionary, ID, optionalField, word } from './engine-fields.ts';
 import type { JsonItem } from './json-items.ts';
+import { ListingCache } from './listing-cache.ts';
 
 /** The properties of an engine that stay the same until it reloads its configuration. */
 export interface EngineInfo {
@@ -100,16 +103,25 @@ export async function readNetwork(
   return runtimeOf(client).describeNetwork(network);
 }
 
+interface EngineContents extends Pick<EngineState, 'networks' | 'unreadable'> {
+  readonly containers: readonly ListedContainer[];
+}
+
 /** Reads the networks and all containers. `which` says which containers the networks list. */
 export async function readNetworksAndContainers(
   client: EngineClient,
   which: 'running' | 'all' = 'running',
-): Promise<
-  Pick<EngineState, 'networks' | 'unreadable'> & { readonly containers: readonly ListedContainer[] }
-> {
-  const containers = await readContainers(client, '?all=1');
-  const listed = containers.objects.filter(({ state }) => which === 'all' || state !== 'stopped');
-  const networks = await readObjects(client, '/networks', 'network', parseNetwork, NETWORKS_MAX);
+): Promise<EngineContents> {
+  const caches = cachesOf(client);
+  const containers = await caches.containers.read(containerFrom, (parse) =>
+    readContainers(client, '?all=1', parse),
+  );
+  const namesOn = namesByNetwork(
+    containers.objects.filter(({ state }) => which === 'all' || state !== 'stopped'),
+  );
+  const networks = await caches.networks.read(networkFrom, (parse) =>
+    readObjects(client, '/networks', 'network', parse, NETWORKS_MAX),
+  );
   return {
     networks: networks.objects
       .map(runtimeOf(client).describeNetwork)
@@ -120,7 +132,7 @@ export async function readNetworksAndContainers(
         ...(isLocal &&
           client.runtime === 'Docker' &&
           isMissing(network.device) && { isDeviceMissing: true as const }),
-        containers: namesOn(network, listed),
+        containers: namesOn(network),
       }))
       .sort((a, b) => (a.id < b.id ? -1 : 1)),
     containers: resolveNetworkOwners(containers.objects),
@@ -131,15 +143,18 @@ export async function readNetworksAndContainers(
 /** The names of the containers that cannot start because our network was removed while they were stopped. */
 export async function readStranded(
   client: EngineClient,
-  { networks, unreadable }: Pick<EngineState, 'networks' | 'unreadable'>,
+  { networks, containers, unreadable }: EngineContents,
 ): Promise<readonly string[]> {
   // Report none if a network is unreadable, because that network would be mistaken for a removed one.
   if (unreadable.some(({ kind }) => kind === 'network')) return [];
+  const known = new Set(networks.flatMap(({ id, name }) => [id, name]));
+  const lacksNetwork = ({ endpoints }: ListedContainer): boolean =>
+    endpoints.some(({ network }) => !known.has(network));
+  if (!containers.some(lacksNetwork)) return [];
   const filters = JSON.stringify({ network: [NETWORK_NAME], status: ['created', 'exited'] });
   const { objects: stopped } = await readContainers(client, `?all=1&filters=${encodeURIComponent(filters)}`);
-  const known = new Set(networks.flatMap(({ id, name }) => [id, name]));
   return stopped
-    .filter(({ endpoints }) => endpoints.some(({ network }) => !known.has(network)))
+    .filter(lacksNetwork)
     .map(({ name }) => name)
     .sort();
 }
@@ -156,21 +171,32 @@ interface Listing<T> {
   readonly unreadable: readonly UnreadableObject[];
 }
 
-function readContainers(client: EngineClient, query: string): Promise<Listing<ListedContainer>> {
-  return readObjects(client, `/containers/json${query}`, 'container', parseContainer, CONTAINERS_MAX);
+const containerFrom = (text: string): ListedContainer => parseContainer(JSON.parse(text));
+const networkFrom = (text: string): ListedNetwork => parseNetwork(JSON.parse(text));
+const cachesOf = cached((_: EngineClient) => ({
+  containers: new ListingCache<ListedContainer>(),
+  networks: new ListingCache<ListedNetwork>(),
+}));
+
+function readContainers(
+  client: EngineClient,
+  query: string,
+  parse = containerFrom,
+): Promise<Listing<ListedContainer>> {
+  return readObjects(client, `/containers/json${query}`, 'container', parse, CONTAINERS_MAX);
 }
 
 async function readObjects<T>(
   client: EngineClient,
   path: string,
   kind: UnreadableObject['kind'],
-  parse: Parser<T>,
+  parse: (text: string) => T,
   lengthMax: number,
 ): Promise<Listing<T>> {
   const items = await client.list(path, lengthMax, (item): Listing<T> => {
     try {
       if (item.isCut) throw new DecodeError(`larger than ${OBJECT_BYTES_MAX >> 20} MiB`);
-      return { objects: [parse(JSON.parse(item.text))], unreadable: [] };
+      return { objects: [parse(item.text)], unreadable: [] };
     } catch (error) {
       if (!(error instanceof DecodeError || error instanceof SyntaxError)) throw error;
       const reason = error instanceof DecodeError ? error.message : 'not JSON';
@@ -199,14 +225,16 @@ function isMissing(device: string | null): boolean {
   return device !== null && !existsSync(`/proc/sys/net/ipv4/conf/${device}`);
 }
 
-function namesOn(
-  network: Pick<EngineNetwork, 'id' | 'name'>,
+/** Returns a function that gives the sorted names of those containers that are on a network. */
+function namesByNetwork(
   containers: readonly ListedContainer[],
-): readonly string[] {
-  return containers
-    .filter(({ endpoints }) => endpoints.some((one) => [network.id, network.name].includes(one.network)))
-    .map(({ name }) => name)
-    .sort();
+): (network: Pick<EngineNetwork, 'id' | 'name'>) => readonly string[] {
+  const endpoints = containers.flatMap(({ name, endpoints }) =>
+    endpoints.map(({ network }) => ({ name, network })),
+  );
+  const byNetwork = groupBy(endpoints, ({ network }) => network);
+  const namesOn = (key: string): readonly string[] => byNetwork.get(key)?.map(({ name }) => name) ?? [];
+  return ({ id, name }) => [...new Set([...namesOn(id), ...namesOn(name)])].sort();
 }
 
 /** Parses the answer of /info. Unknown fields are ignored, because each version of the engine adds some. */
@@ -225,7 +253,9 @@ function parseInfo(value: unknown): Omit<EngineInfo, 'runtime' | 'version' | 'ap
   };
 }
 
-function parseNetwork(value: unknown): Omit<EngineNetwork, 'containers'> & { readonly isLocal: boolean } {
+type ListedNetwork = Omit<EngineNetwork, 'containers'> & { readonly isLocal: boolean };
+
+function parseNetwork(value: unknown): ListedNetwork {
   const fields = new Fields(value);
   const id = fields.get('Id', ID);
   const driver = fields.get('Driver', word);

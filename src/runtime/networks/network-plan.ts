@@ -54,7 +54,9 @@ export function planNetworks(
   docker: DockerContents,
 ): readonly NetworkPlan[] {
   const known = new Set(wanted.map(({ network }) => network.id));
-  const orphans = managedNetworks(clusterId, docker.networks).filter((one) => !known.has(namedIdOf(one)));
+  const managed = managedNetworks(clusterId, docker.networks);
+  const owners = { managed, foreign: docker.networks.filter((one) => !managed.includes(one)) };
+  const orphans = managed.filter((one) => !known.has(namedIdOf(one)));
   return [
     // Even stopped containers block an orphan's removal, because the user has not asked for it: the cluster may have
     // lost the network when an older snapshot was restored.
@@ -66,7 +68,7 @@ export function planNetworks(
     ...wanted.map((one) => ({
       id: one.network.id,
       name: one.network.name,
-      ...planNetwork(clusterId, one, docker),
+      ...planNetwork(clusterId, one, docker, owners),
     })),
   ];
 }
@@ -108,8 +110,8 @@ function planNetwork(
   clusterId: string,
   { network, settings, isAdmitted = false }: WantedNetwork,
   docker: DockerContents,
+  { managed, foreign }: Readonly<Record<'managed' | 'foreign', readonly EngineNetwork[]>>,
 ): Verdict {
-  const managed = managedNetworks(clusterId, docker.networks);
   const existing = managed.find((one) => namedIdOf(one) === network.id);
   if (isRemoved(network)) {
     if (existing === undefined) return { state: 'removed', problems: [] };
@@ -121,7 +123,6 @@ function planNetwork(
   // `engineProblems` reports the reason.
   if (placementProblem(docker, network.name) !== null) return { state: 'failed', problems: [] };
   const { name, range } = network;
-  const foreign = docker.networks.filter((one) => !managed.includes(one));
   if (foreign.some((one) => one.name === name))
     return { state: 'failed', problems: [problem('network-name-taken', { name })] };
   const overlaps = ({ subnets }: EngineNetwork): boolean => subnets.some((one) => cidrsOverlap(one, range));

@@ -10,9 +10,10 @@ import {
   withinBytes,
 } from '../../../cluster/rpc/queries/reports.ts';
 import { subnetsOf } from '../../../cluster/state/leases/lease.ts';
+import { reuse } from '../../../lib/collections/immutable.ts';
 import { containerNetworks } from '../../../services/catalog/container-networks.ts';
 import type { AgentParts } from '../agent-parts.ts';
-import { describeContainers, forLearners, withHistory } from './container-list.ts';
+import { describeContainers, forLearners, type HostRuntime, withHistory } from './container-list.ts';
 
 /** How long a member may send nothing before this host reports it as lost. */
 const LOST_MS = 1_000;
@@ -27,6 +28,7 @@ export class ContainerReader {
   readonly #agent: AgentParts;
   /** The values that the listings were built from. They are immutable, so comparing references detects a change. */
   #inputs: readonly unknown[] = [];
+  #ranges: Pick<HostRuntime, 'subnets' | 'named'> | undefined;
   #all: readonly HostContainer[] = [];
   #listings: Partial<Record<'voter' | 'learner', Listing>> = {};
 
@@ -72,14 +74,19 @@ export class ContainerReader {
     const { dataPlane } = this.#agent.network;
     const { snapshot } = dataPlane;
     const hasDns = services?.catalog.settings.hasDns === true;
-    const inputs = [engine.containers, engine.state, snapshot, hasDns, data?.secondCopies, data?.projects];
+    // Each entry of the log gives a new snapshot, but few change this part of it.
+    const ranges = reuse(this.#ranges, {
+      subnets: [snapshot?.own ?? [], snapshot?.draining ?? []].flat().flatMap(subnetsOf),
+      named: containerNetworks(snapshot).named,
+    });
+    this.#ranges = ranges;
+    const inputs = [engine.containers, engine.state, ranges, hasDns, data?.secondCopies, data?.projects];
     if (inputs.every((input, at) => input === this.#inputs[at])) return;
     this.#inputs = inputs;
     const all = describeContainers({
       containers: engine.containers,
       networks: engine.state?.networks ?? [],
-      subnets: [snapshot?.own ?? [], snapshot?.draining ?? []].flat().flatMap(subnetsOf),
-      named: containerNetworks(snapshot).named,
+      ...ranges,
       hasDns,
       secondCopies: data?.secondCopies,
       spreadProjects: data?.projects,

@@ -26,6 +26,7 @@ const DELAY_MS = 250;
 const RETRY_MS = 30_000;
 /** The most connections whose sockets are looked up to tell client from server. Beyond that, port numbers decide. */
 const CONNECTIONS_MAX = 65_536;
+const NO_SOCKETS: SocketsByAddress = new Map();
 
 type Conntrack = Pick<System, 'scanConntrack' | 'deleteConntrackEntries'>;
 
@@ -66,14 +67,19 @@ export class Rechecker {
     if (rechecks.length === 0) return;
 
     const midStream: Tuple[] = [];
+    let hasCandidates = false;
     const collect = (entry: ConntrackEntry): void => {
+      hasCandidates ||= isProtectedMidStream(entry, rechecks) || isUnchecked(entry, rechecks, NO_SOCKETS);
       if (midStream.length < CONNECTIONS_MAX && isProtectedMidStream(entry, rechecks))
         midStream.push(entry.original);
     };
     await this.#system.scanConntrack(collect, Number.POSITIVE_INFINITY, signal);
 
-    const sockets = await this.#sockets.read(midStream, signal);
-    await this.#system.deleteConntrackEntries((entry) => isUnchecked(entry, rechecks, sockets), signal);
+    // A deletion reads the table again, and the kernel walks all its buckets however few entries it has.
+    if (hasCandidates) {
+      const sockets = await this.#sockets.read(midStream, signal);
+      await this.#system.deleteConntrackEntries((entry) => isUnchecked(entry, rechecks, sockets), signal);
+    }
 
     // A recheck that was requested again meanwhile is a new object, and stays pending.
     for (const [key, recheck] of due) if (this.#pending.get(key) === recheck) this.#pending.delete(key);

@@ -1,6 +1,6 @@
 /** Finds the bridge ports of containers, and turns on their hairpin mode. */
 import type { Link } from '../../../lib/net/link.ts';
-import { attributes, type Request } from '../codec.ts';
+import { type Request, someAttributes } from '../codec.ts';
 import { IFLA, IFLA_INFO, NLMSG, RTEXT_FILTER, RTM } from '../constants.ts';
 import { NetlinkHandle } from '../handle.ts';
 import { decodeLink, LINK_BYTES } from '../messages.ts';
@@ -113,9 +113,9 @@ function namespaceIds(pids: readonly number[]): readonly (number | null)[] {
 
 /** Whether a link message shows hairpin mode. Meaningful only for the port of a bridge. */
 function hasHairpinMode(link: Buffer): boolean {
-  const info = attributes(link, LINK_BYTES).get(IFLA.linkinfo);
-  const port = info && attributes(info, 0).get(IFLA_INFO.slaveData);
-  return port !== undefined && attributes(port, 0).get(IFLA_BRPORT_MODE)?.[0] === 1;
+  const info = attributeIn(link, LINK_BYTES, IFLA.linkinfo);
+  const port = info && attributeIn(info, 0, IFLA_INFO.slaveData);
+  return port !== undefined && attributeIn(port, 0, IFLA_BRPORT_MODE)?.[0] === 1;
 }
 
 function hairpinRequest(port: string): Request {
@@ -127,6 +127,10 @@ function hairpinRequest(port: string): Request {
 }
 
 function numberIn(message: Buffer, headerBytes: number, type: number): number | null {
-  const value = attributes(message, headerBytes).get(type);
+  const value = attributeIn(message, headerBytes, type);
   return value === undefined ? null : getU32(value);
+}
+
+function attributeIn(message: Buffer, headerBytes: number, type: number): Buffer | undefined {
+  return someAttributes(message, headerBytes, new Set([type])).get(type);
 }

@@ -89,10 +89,14 @@ test.each([
   expect(isUnchecked(entry, RECHECKS, new Map())).toBe(fate === 'deleted');
 });
 
-function start() {
+function start(entry: ConntrackEntry = pickedUp(flow('tcp', '10.6.1.2:45000'))) {
   const deleteConntrackEntries = vi.fn(async () => undefined);
   const error = vi.fn();
-  const system = { scanConntrack: async () => true, deleteConntrackEntries };
+  const scanConntrack = async (visit: (entry: ConntrackEntry) => void): Promise<boolean> => {
+    visit(entry);
+    return true;
+  };
+  const system = { scanConntrack, deleteConntrackEntries };
   return {
     rechecker: new Rechecker(system, { read: async () => new Map() }, { error }),
     deleteConntrackEntries,
@@ -109,6 +113,21 @@ test('conntrack is read once for tables that return together, and not for tables
   rechecker.noteRewrite(TABLE);
   await vi.runAllTimersAsync();
   expect(deleteConntrackEntries).toHaveBeenCalledTimes(1);
+});
+
+test.each([
+  [
+    'a mid-stream entry, which only its sockets may show to be reversed',
+    pickedUp(flow('tcp', '10.6.1.2:80')),
+    1,
+  ],
+  ['a masqueraded VXLAN flow', masqueraded(flow('udp', '192.0.2.9:8472', { hasReply: false })), 1],
+  ['an ordinary connection', flow('tcp', '10.6.1.2:80'), 0],
+])('conntrack is read a second time only if an entry may have to go: %s', async (_, entry, reads) => {
+  const { rechecker, deleteConntrackEntries } = start(entry);
+  rechecker.noteRewrite(TABLE);
+  await vi.runAllTimersAsync();
+  expect(deleteConntrackEntries).toHaveBeenCalledTimes(reads);
 });
 
 test('a table that is rewritten during a read causes another', async () => {

@@ -83,6 +83,21 @@ describe('the Docker API client', () => {
     ]);
   });
 
+  test('returns the same object for a container until its entry changes, and lists the containers once', async () => {
+    await using engine = await FakeEngine.start();
+    const web = { Id: '1', Names: ['/web'], networks: [COMPOSE.Id] };
+    engine.networks = [COMPOSE];
+    engine.containers = [web, { ...web, Id: '2', Names: ['/db'] }];
+    using client = await EngineClient.connect(engine.socket);
+    const before = await readNetworksAndContainers(client);
+    engine.containers = [web, { ...web, Id: '2', Names: ['/renamed'] }];
+    const after = await readNetworksAndContainers(client);
+    expect(after.containers[0]).toBe(before.containers[0]);
+    expect(after.containers.map(({ name }) => name)).toEqual(['web', 'renamed']);
+    expect(await readStranded(client, after)).toEqual([]);
+    expect(engine.requests.filter(({ path }) => path.includes('/containers/json'))).toHaveLength(2);
+  });
+
   test('lists stopped containers that cannot start because the managed network was removed', async () => {
     const ours = (Id: string) => ({ ...COMPOSE, Id, Name: 'tsflannel' });
     const stopped = (name: string, id: string) => ({
