@@ -2,9 +2,11 @@
  * Finds services that are placed apart but need one host, because of a shared namespace or volume, a job or a link.
  * Pure.
  */
+import { cached } from '../../lib/collections/immutable.ts';
 import { type ClusterView, clusterNetworks } from './networks.ts';
 import {
   type Conflict,
+  enabledService,
   enabledServices,
   isBeside,
   type PlacedService,
@@ -20,7 +22,7 @@ export interface Link {
   readonly alias: string;
 }
 
-function linksOf({ services }: Placement): readonly Link[] {
+const linksOf = cached(({ services }: Placement): readonly Link[] => {
   return services.flatMap((client) =>
     client.links.flatMap((link) => {
       const [name, alias = name] = link.split(':');
@@ -28,7 +30,7 @@ function linksOf({ services }: Placement): readonly Link[] {
       return server === undefined || alias === undefined || alias === name ? [] : { client, server, alias };
     }),
   );
-}
+});
 
 /**
  * The `links` between services on different hosts. Docker links only local containers, so each such link becomes a
@@ -84,7 +86,7 @@ function dependencyConflicts(
 ): readonly Conflict[] {
   const spanning = clusterNetworks(placement, cluster);
   return service.depends_on.flatMap(({ key, condition }) => {
-    const other = enabledServices(placement).find((each) => each.key === key);
+    const other = enabledService(placement, key);
     if (other === undefined || isBeside(service, other)) return [];
     if (condition === 'service_completed_successfully')
       return apart(

@@ -3,7 +3,7 @@ import type { Applications, Container } from '../../api/applications.ts';
 import type { ComposeContainer } from './docker.ts';
 import type { Facts } from './facts.ts';
 import { clusterNetworks, isOnNetwork, projectContainers } from './networks.ts';
-import { enabledServices, type PlacedService } from './placement.ts';
+import { enabledService, type PlacedService } from './placement.ts';
 import { type Dependency, keysOf } from './project.ts';
 
 export interface Observation {
@@ -52,7 +52,7 @@ export function unmetDependencies(
   seen: Observation,
 ): readonly Unmet[] {
   return dependant.depends_on.flatMap(({ key, condition, required = true }) => {
-    const service = enabledServices(layout.placement).find((each) => each.key === key);
+    const service = enabledService(layout.placement, key);
     if (service === undefined) return [];
     // Docker resolves a name to the local replica if there is one. Otherwise any host's replicas will do.
     const hosts = service.isLocal ? [layout.placement.thisHost] : service.hosts;

@@ -111,7 +111,7 @@ function copiesOf(
 export function formerService(facts: Facts, service: PlacedService): RecordedService | undefined {
   const recorded = facts.earlier?.services ?? [];
   const namesake = recorded.find(({ key }) => key === service.key);
-  if (namesake !== undefined) return namesake;
+  if (namesake !== undefined || recorded.length === 0) return namesake;
   const present = keysOf(facts.placement.services);
   const sources = dataMounts(facts, service).map(({ source }) => source);
   return recorded.find(

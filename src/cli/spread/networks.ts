@@ -6,6 +6,7 @@ import type { Container } from '../../api/applications.ts';
 import type { NetworkEntry } from '../../api/networks.ts';
 import { networkNameError } from '../../cluster/state/networks/named-network.ts';
 import { limitsEgress } from '../../config/restrictions.ts';
+import { cached } from '../../lib/collections/immutable.ts';
 import { shortList } from '../../lib/errors.ts';
 import { NETWORK_NAME } from '../../runtime/names.ts';
 import { projectLabel } from '../../services/catalog/local/compose.ts';
@@ -35,12 +36,26 @@ export interface Replacement {
 const DISPENSABLE_OPTION: RegExp =
   /^com\.docker\.network\.(driver\.mtu=|enable_ipv6=|bridge\.enable_(icc|ip_masquerade)=true$)/;
 
-export function usersOf(placement: Placement, { key }: Network): readonly PlacedService[] {
-  return placement.services.filter((service) => networksOf(placement, service).includes(key));
+/** The use of each network. It is cached, because a plan asks for it once for each service. */
+const usesIn = cached((placement: Placement) =>
+  cached(({ key }: Network) => {
+    const users = placement.services.filter((service) => networksOf(placement, service).includes(key));
+    return { users, isSpread: spansHosts(users) };
+  }),
+);
+
+export function usersOf(placement: Placement, network: Network): readonly PlacedService[] {
+  return usesIn(placement)(network).users;
+}
+
+/** Whether the services of a network are on several hosts. */
+export function isSpread(placement: Placement, network: Network): boolean {
+  return usesIn(placement)(network).isSpread;
 }
 
 export function projectContainers({ name }: Placement, { containers }: ClusterView): readonly Container[] {
-  return containers.filter(({ project }) => project === projectLabel(name));
+  const label = projectLabel(name);
+  return containers.filter(({ project }) => project === label);
 }
 
 export function namedNetwork({ networks }: ClusterView, name: string): NetworkEntry | undefined {
@@ -64,7 +79,7 @@ export function replacementsOf(placement: Placement, cluster: ClusterView): read
     if (original.external || isOfCluster(cluster, original)) return [];
     const name = `${placement.name}-${original.key}`;
     const existing = namedNetwork(cluster, name);
-    if (existing === undefined && !spansHosts(usersOf(placement, original))) return [];
+    if (existing === undefined && !isSpread(placement, original)) return [];
     return { original, name, internal: original.internal === true, existing };
   });
 }

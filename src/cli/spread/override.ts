@@ -1,10 +1,19 @@
 /** Renders the override file of `spread` for one host, and reads what an earlier file has decided. Pure. */
 import { isShortId, LABEL } from '../../cluster/state/containers/names.ts';
 import { dnsAddressOf, SERVICE_LABEL, SPREAD_LABEL } from '../../config/domain.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
+import { cached } from '../../lib/collections/immutable.ts';
 import { parseLabels } from '../../services/catalog/local/labels.ts';
 import { namesOf, remoteLinks } from './colocation.ts';
-import { clusterNetworks, namedNetwork, type Replacement, replacementsOf, usersOf } from './networks.ts';
-import { type PlacedService, type Placement, spansHosts } from './placement.ts';
+import {
+  clusterNetworks,
+  isSpread,
+  namedNetwork,
+  type Replacement,
+  replacementsOf,
+  usersOf,
+} from './networks.ts';
+import type { PlacedService, Placement } from './placement.ts';
 import { imageOf, keysOf, type Network } from './project.ts';
 import { networksToReserve, type ReservationInput } from './reservations.ts';
 import type { OutdatedMount } from './storage.ts';
@@ -128,15 +137,17 @@ function remoteLines(placement: Placement, service: PlacedService): readonly str
   const lines = [`scale: 0 # runs on ${service.hosts.join(', ')}`];
   if (service.deploy !== undefined) lines.push('deploy: { replicas: 0 }');
   lines.push('pull_policy: never');
-  const isBuiltForThisHost = placement.services.some(
-    (user) => user.isLocal && buildersOf(placement, user).includes(service),
-  );
-  if (service.build === undefined || isBuiltForThisHost) return lines;
+  if (service.build === undefined || localBuilders(placement).has(service)) return lines;
   // Compose builds a service whatever its scale.
   lines.push('build: !reset null');
   if (service.image === undefined) lines.push(`image: ${quote(`${PROJECT}-${service.key}`)}`);
   return lines;
 }
+
+const localBuilders = cached(
+  (placement: Placement) =>
+    new Set(placement.services.flatMap((user) => (user.isLocal ? buildersOf(placement, user) : []))),
+);
 
 /** The services that build the image of `user`, or an image that its own build needs. */
 export function buildersOf(placement: Placement, user: PlacedService): readonly PlacedService[] {
@@ -157,18 +168,24 @@ function attachedNetworks({ networks }: Placement, service: PlacedService): read
 /** Whether other hosts reach a service, and the user has not decided on its service address. */
 function wantsAddress({ placement, withoutAddress }: OverrideInput, service: PlacedService): boolean {
   if (withoutAddress.includes(service.key) || service.labels?.[SERVICE_LABEL] !== undefined) return false;
-  return attachedNetworks(placement, service).some((network) => spansHosts(usersOf(placement, network)));
+  return attachedNetworks(placement, service).some((network) => isSpread(placement, network));
 }
+
+const bearersByName = cached(({ services }: Placement) => {
+  const bearers = services.flatMap((service) =>
+    [...namesOf(service), service.labels?.[SERVICE_LABEL]?.toLowerCase()].map((name) => ({ name, service })),
+  );
+  return groupBy(bearers, ({ name }) => name);
+});
 
 /** Why a service cannot have a service address under its own name; null if it can. */
 function addressObstacle({ placement, cluster }: OverrideInput, service: PlacedService): string | null {
   const name = service.key.toLowerCase();
   if (!LABEL.test(name) || isShortId(name)) return 'its name is not a plain DNS label';
   if (!parseLabels(service.labels ?? {}).isPublished) return 'a label hides it from DNS';
-  const rival = placement.services.find(
-    (other) =>
-      other !== service && [...namesOf(other), other.labels?.[SERVICE_LABEL]?.toLowerCase()].includes(name),
-  );
+  const rival = bearersByName(placement)
+    .get(name)
+    ?.find((each) => each.service !== service)?.service;
   if (rival !== undefined) return `${rival.key} has that name too`;
   // The service label applies on every named network of the container. On a network that is shared with other
   // projects, their service of the same name would share the address.

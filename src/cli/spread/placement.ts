@@ -2,6 +2,7 @@
 import type { NodeRef } from '../../api/status.ts';
 import { matchMember } from '../../cluster/state/members/member-match.ts';
 import { listItems } from '../../config/user-input.ts';
+import { cached } from '../../lib/collections/immutable.ts';
 import { EXIT, orThrow, shortList, TsflannelError } from '../../lib/errors.ts';
 import { usageError } from '../usage-errors.ts';
 import { keysOf, type Project, type Service, scaleOf } from './project.ts';
@@ -118,6 +119,14 @@ export function requireServices(project: Project, names: readonly string[]): voi
 
 export function enabledServices({ services }: Placement): readonly PlacedService[] {
   return services.filter(({ isEnabled }) => isEnabled);
+}
+
+const enabledByKey = cached(
+  (placement: Placement) => new Map(enabledServices(placement).map((each) => [each.key, each])),
+);
+
+export function enabledService(placement: Placement, key: string): PlacedService | undefined {
+  return enabledByKey(placement).get(key);
 }
 
 export function localServices(placement: Placement): readonly PlacedService[] {

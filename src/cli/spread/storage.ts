@@ -170,7 +170,9 @@ export function locationOf(storage: Storage, source: string): string {
 }
 
 export function overlap(first: string, second: string): boolean {
-  return first === second || first.startsWith(`${second}/`) || second.startsWith(`${first}/`);
+  const isBelow = (path: string, parent: string): boolean =>
+    path[parent.length] === '/' && path.startsWith(parent);
+  return first === second || isBelow(first, second) || isBelow(second, first);
 }
 
 export function sourceText(source: string): string {
