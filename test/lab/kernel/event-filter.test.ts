@@ -71,6 +71,18 @@ describe('the netlink event filter', () => {
     expect(routes).toEqual(expected ? [dst, dst] : []);
   });
 
+  test("the link-local address of a container's veth is not reported, but its other addresses are", async () => {
+    const addressEventsOf = async (address: string, iface: string): Promise<number> => {
+      await toldOf([`address add ${address} dev ${iface}`]);
+      return told.filter((event) => event.kind === 'address' && event.iface === iface).length;
+    };
+    await toldOf(['link add veth0a1b2c3 type veth peer name veth-lan']);
+    expect(await addressEventsOf('fe80::5/64', 'veth0a1b2c3')).toBe(0);
+    expect(await addressEventsOf('198.51.100.1/24', 'veth0a1b2c3')).toBeGreaterThan(0);
+    expect(await addressEventsOf('fe80::6/64', 'veth-lan')).toBeGreaterThan(0);
+    await toldOf(['link delete veth0a1b2c3']);
+  });
+
   test("passes no routes of other tables, except tsflannel's", async () => {
     expect(
       await toldOf([

@@ -37,6 +37,8 @@ import { findNeighbour, requestsOf } from './requests.ts';
 
 /** How long to wait for ARP or NDP replies. A host on the same L2 needs a fraction of this time. */
 const ANSWER_MS = 20;
+/** Matches the names that Docker and the CNI plugins give to the host's end of a container's veth. */
+const CONTAINER_VETH = /^veth[\da-f]{7,8}$/;
 
 export class NetlinkKernel implements Kernel, AsyncDisposable {
   readonly #handle = new NetlinkHandle();
@@ -331,13 +333,11 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
         const names = known === null ? [event.name] : [...new Set([known, event.name])];
         return names.map((iface) => ({ kind: 'link', iface, vxlan: event.vxlan }));
       }
-      case 'address':
-        return [
-          {
-            kind: 'address',
-            iface: this.#nameOf(event.index) ?? this.#announcedNames.get(event.index) ?? null,
-          },
-        ];
+      case 'address': {
+        const iface = this.#nameOf(event.index) ?? this.#announcedNames.get(event.index) ?? null;
+        // Each container's veth gets such an address, on which nothing depends.
+        return event.isLinkLocal && CONTAINER_VETH.test(iface ?? '') ? [] : [{ kind: 'address', iface }];
+      }
       case 'fdb-set': {
         const iface = this.#nameOf(event.entry.index);
         if (iface === null) return [{ kind: 'neighbour', iface }];

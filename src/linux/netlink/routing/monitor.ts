@@ -5,8 +5,9 @@
  */
 
 import type { KernelEvent } from '../../kernel.ts';
+import { ADDRESS_FAMILY } from '../../syscalls/socket.ts';
 import type { Message } from '../codec.ts';
-import { AF, RTM, RTNLGRP } from '../constants.ts';
+import { AF, RT_SCOPE, RTM, RTNLGRP } from '../constants.ts';
 import { type EventFilter, eventProgram } from '../event-filter.ts';
 import {
   decodeLink,
@@ -25,7 +26,7 @@ const DATAGRAMS_PER_TURN = 500;
 /** An event of the kernel. Interfaces are named by index. */
 export type MonitorEvent =
   | { readonly kind: 'link'; readonly index: number; readonly name: string; readonly vxlan: boolean }
-  | { readonly kind: 'address'; readonly index: number }
+  | { readonly kind: 'address'; readonly index: number; readonly isLinkLocal?: true }
   /** `resolved` is the neighbour's address and MAC if the kernel knows them now, else null. */
   | { readonly kind: 'neighbour'; readonly index: number; readonly resolved: ResolvedNeighbour | null }
   | { readonly kind: 'fdb-set'; readonly entry: NeighbourMessage }
@@ -93,8 +94,10 @@ function eventOf({ type, data }: Message): MonitorEvent | null {
       return { kind: 'link', index, name, vxlan: vxlan !== null };
     }
     case RTM.newAddress:
-    case RTM.delAddress:
-      return { kind: 'address', index: readU32.call(data, 4) };
+    case RTM.delAddress: {
+      const isLinkLocal = data[0] === ADDRESS_FAMILY[6] && data[3] === RT_SCOPE.link;
+      return { kind: 'address', index: readU32.call(data, 4), ...(isLinkLocal && { isLinkLocal }) };
+    }
     case RTM.newNeighbour: {
       const entry = decodeNeighbour(data);
       if (entry.family === AF.bridge) return { kind: 'fdb-set', entry };
