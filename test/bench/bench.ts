@@ -11,6 +11,7 @@ import { applicationTable, measureApplications } from './applications.ts';
 import { budgetTable } from './budgets.ts';
 import { changesTable, measureChanges } from './changes.ts';
 import { churnTable, measureChurn } from './churn.ts';
+import { databaseTable, measureDatabase } from './database-size.ts';
 import { measureDataPlane, SHORT_DATA_PLANE, WHOLE_DATA_PLANE } from './dataplane.ts';
 import { measureDiscovery } from './discovery.ts';
 import { compareWithEtcd } from './etcd-comparison.ts';
@@ -32,6 +33,7 @@ import { measureProfiles } from './profile.ts';
 import { measureRaft, SHORT, WHOLE } from './raft.ts';
 import { measureReplicas } from './replicas.ts';
 import { measureRestricted } from './restricted.ts';
+import { measureSizes, sizesTable } from './sizes.ts';
 import { measureStarts } from './start.ts';
 import { compareWithSwarm, speedTable, swarmTables } from './swarm.ts';
 import { measureWebUi, webUiTable } from './web-ui.ts';
@@ -93,6 +95,8 @@ const changes = isAsked('changes') ? await measureChanges(values, progress) : []
 const churn = isAsked('churn') ? await measureChurn(values, progress) : [];
 const jobs = isAsked('jobs') ? await measureJobs(values, progress) : [];
 const operations = isAsked('operations') ? await measureOperations(values, progress) : [];
+const sizes = isAsked('sizes') ? await measureSizes(progress) : [];
+const database = isAsked('database') ? await measureDatabase(isShort, progress) : [];
 const moves = isAsked('moves') ? await measureMoves(values, progress) : [];
 const webUi = isAsked('web-ui') ? await measureWebUi(values, progress) : [];
 const fleetPlan = {
@@ -129,6 +133,8 @@ const figures = {
   ...(churn.length > 0 && { churn }),
   ...(jobs.length > 0 && { jobs }),
   ...(operations.length > 0 && { operations }),
+  ...(sizes.length > 0 && { sizes }),
+  ...(database.length > 0 && { database }),
   ...(moves.length > 0 && { moves }),
   ...(webUi.length > 0 && { webUi }),
   ...fleet,
@@ -147,6 +153,8 @@ process.stderr.write(
     changesTable(changes) +
     churnTable(churn) +
     jobsTable(jobs) +
+    sizesTable(sizes) +
+    databaseTable(database) +
     movesTable(moves) +
     webUiTable(webUi) +
     fleetEventTable(fleetEvents) +

@@ -1,12 +1,12 @@
 /** Measures the limits of the machine, which put the other figures in context: its disk, its route table and its veth. */
 import { closeSync, fdatasyncSync, openSync, readFileSync, writeSync } from 'node:fs';
-import { mkdtemp, rm } from 'node:fs/promises';
+import { mkdtemp, readdir, rm, stat } from 'node:fs/promises';
 import { arch, cpus, release, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { run, tryRun } from '../support/command.ts';
 import { Lab } from '../support/lab/lab.ts';
 import type { Namespace } from '../support/lab/namespace.ts';
-import { round } from './statistics.ts';
+import { round, sum } from './statistics.ts';
 
 const ROUTES = 10_000;
 
@@ -127,4 +127,11 @@ export function diskBytes(pid: number): number {
 export function sentBytes(pid: number): number {
   // The eight counters of received packets come first.
   return Number(/eth0:(?:\s*\d+\b){8}\s+(\d+)/.exec(readFileSync(`/proc/${pid}/net/dev`, 'utf8'))?.[1]);
+}
+
+/** The size of the files below a directory. One that is deleted meanwhile counts as empty. */
+export async function directoryMb(directory: string): Promise<number> {
+  const names = await readdir(directory, { recursive: true });
+  const files = await Promise.all(names.map((name) => stat(join(directory, name)).catch(() => null)));
+  return round(sum(files.map((file) => (file?.isFile() ? file.size : 0))) / 1e6);
 }

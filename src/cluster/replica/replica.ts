@@ -95,7 +95,7 @@ export interface ReplicaOptions extends RpcServerOptions {
  * command takes time in proportion to the number of hosts, so a host that starts reads a snapshot much faster
  * than it replays the joins.
  */
-const MANY_HOSTS = {
+export const MANY_HOSTS = {
   snapshots: { entries: 100, logRatio: 0.1 },
   options: {
     trailingEntries: 100,
