@@ -116,10 +116,11 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
     );
   });
 
-  test.sequential('a container on a network of its own reaches remote containers through its host', async () => {
+  test.sequential('a container on a network of its own reaches the LAN, but no remote container', async () => {
     await engine.docker(['network', 'create', '--subnet', '172.30.0.0/24', 'other']);
     const other = await engine.runContainer('other', ['--network', 'other']);
-    expect(await seenAs(other.namespace, remote.address)).toBe(a.address);
+    expect(await seenAs(other.namespace, externalHost.address)).toBe(a.address);
+    expect(await isBlocked(other.namespace, remote.address)).toBe(true);
     expect(await apply()).toBe('unchanged');
     await externalHost.ip(`route add 172.30.0.0/24 via ${a.address}`);
     await listen(other.namespace);

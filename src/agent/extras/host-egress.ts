@@ -8,6 +8,7 @@ import { EgressKeeper, type HostEnvironment } from '../../services/policy/egress
 import { dataFiles } from '../membership/data-directory.ts';
 import type { LocalParts } from './agent-parts.ts';
 import type { ExtraContext, Hooks } from './extra.ts';
+import { firewallEngine } from './firewall-engine.ts';
 
 export function startEgress({ network, extras, resources, log, parts, provide }: ExtraContext): Hooks {
   const { system, dataPlane } = network;
@@ -32,7 +33,7 @@ export function startEgress({ network, extras, resources, log, parts, provide }:
     engine: extras.engine,
     networks: () => dataPlane.snapshot?.networks?.list ?? [],
     catalog: () => extras.services?.catalog,
-    onChange: () => dataPlane.setEngine(extras.engine.state),
+    onChange: () => dataPlane.setEngine(firewallEngine(extras.engine)),
   });
   return {
     onNetwork: () => egress.wake(),

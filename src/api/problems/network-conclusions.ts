@@ -17,6 +17,11 @@ export function contestedServiceFix(service: string): string {
   return `Keep the label io.tsflannel.service=${commandWord(service, 'NAME')} only in the project that had it first. Give the other projects their own networks or service names.`;
 }
 
+/** The way to a server on `host` for a client that stays off the server's networks. */
+export function publishingAdvice(server: string, host: string): string {
+  return `Or publish the port of ${server}, and connect to the address of ${host}. That opens the port to every machine that reaches ${host}.`;
+}
+
 export const NETWORK_CAUSES = {
   isolated: (from: string, source: string | null, ip: string, target: string | null): Conclusion =>
     cause(
@@ -52,6 +57,12 @@ export const NETWORK_CAUSES = {
       'networks-isolated',
       `${ip} is the address of ${holder} on network ${network}, which the sender is not on.`,
       "Use the container's name, and run this command again with it.",
+    ),
+  privateBridge: (client: string, network: string, ip: string, host: string): Conclusion =>
+    cause(
+      'networks-isolated',
+      `${client} is on the local network ${network}, and ${ip} is on the shared network, which ${client} is not on.`,
+      `Attach ${client} to the shared network. ${publishingAdvice('the server', host)}`,
     ),
   hiddenRange: (
     code: 'nobody-here' | 'foreign-route',

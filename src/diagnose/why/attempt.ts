@@ -18,6 +18,7 @@ import { conclude } from './conclusion.ts';
 import { concludeForwarding, forwardingFault } from './forwarding-path.ts';
 import { concludeInSlice, forHost, networkAt, separation } from './named-networks.ts';
 import type { Attempt, HostState, Origin, Way } from './observations.ts';
+import { privateBridgeDenial } from './private-bridges.ts';
 import { consideringMissingList, egressDenial, restrictionVerdict } from './restrictions.ts';
 import { fixedAddressFault, withoutRoute } from './sender-faults.ts';
 
@@ -146,7 +147,7 @@ function forwardingObstacle(host: HostState, attempt: Attempt, way: WayOf<'forwa
   if (path === 'ENETUNREACH' || path === 'EHOSTUNREACH')
     return CAUSES.noRoute({ host: host.name, side: 'here' });
   if (typeof path === 'string') return INCONCLUSIVE.kernelRejects(host.name, network.device, path);
-  return forwardingFault(facts, path, port);
+  return privateBridgeDenial(host, way.topology, path, facts) ?? forwardingFault(facts, path, port);
 }
 
 function fromForwardingProbes({ facts, way, isProbed }: Attempt): Conclusion {

@@ -5,9 +5,11 @@
 import type { Container } from '../../api/applications.ts';
 import { withFurtherObstacle } from '../../api/problems/conclusions.ts';
 import { fixedAddressFix } from '../../api/problems/network-advice.ts';
+import { publishingAdvice } from '../../api/problems/network-conclusions.ts';
 import type { Conclusion } from '../../api/why.ts';
 import { DOMAIN } from '../../config/domain.ts';
 import { splitName } from '../../services/catalog/name-grammar.ts';
+import { EXCLUSIVE_MODES, hasNoWayOut, isOnShared } from '../connections/joining.ts';
 import { commonNetwork } from '../connections/name-scope.ts';
 import { refusal } from '../connections/refusal.ts';
 import { placementAdvice } from '../connections/separation.ts';
@@ -15,7 +17,7 @@ import { allAddressesOf, examinedContainer, type GatheredFacts } from './gathere
 
 /**
  * Extends a conclusion that advises putting the client and `server` on a common network: adds a known fault of the
- * server, or else the name to use there. Other conclusions are returned unchanged.
+ * server, or else the name to use there and the alternative of a published port. Other conclusions are returned unchanged.
  */
 export function completeJoinAdvice(
   conclusion: Conclusion,
@@ -30,7 +32,20 @@ export function completeJoinAdvice(
   // On the newly joined network the server has another address and none of its aliases, so the target may not work.
   const isOwnService = server.project === client.project && server.service === target;
   const isLasting = isOwnService || server.name.toLowerCase() === target;
-  return isLasting ? conclusion : { ...conclusion, fix: `${conclusion.fix} Use the name ${server.name}.` };
+  const steps = [
+    conclusion.fix,
+    ...(isLasting ? [] : [`Use the name ${server.name}.`]),
+    ...(mayUsePublishedPort(client, server) ? [publishingAdvice(server.name, server.node.name)] : []),
+  ];
+  return { ...conclusion, fix: steps.join(' ') };
+}
+
+/** Whether the client is on unrestricted private bridges only, and the server on the shared network of another host. */
+function mayUsePublishedPort(client: Container, server: Container): boolean {
+  const isPlain = client.networks.every(
+    ({ kind, name, limited }) => kind === 'local' && !limited && !EXCLUSIVE_MODES.includes(name),
+  );
+  return isPlain && !hasNoWayOut(client) && isOnShared(server) && client.node.id !== server.node.id;
 }
 
 /** A fault that keeps the examined container from accepting the connection and is known without a probe; else null. */

@@ -18,6 +18,8 @@ export interface ForwardingPath {
   readonly receiver: Endpoint | undefined;
   /** The runtime's network whose subnet contains the destination, if the host routes the packet to that network. */
   readonly entered?: EngineNetwork | undefined;
+  /** Whether the packet is forwarded from a bridge to which the private-bridge filter applies. */
+  readonly isFromPrivateBridge?: boolean;
   /** The verdict of other programs' firewall rules, Docker's among them. */
   readonly firewall: Evaluation;
 }

@@ -50,6 +50,7 @@ export interface HostState {
   /** The addresses on all of this host's interfaces. */
   readonly addresses: readonly { readonly ip: Ip; readonly prefixLength: number }[];
   readonly brokenBridges: readonly BrokenBridge[];
+  readonly allowedSources: readonly Cidr[];
   readonly environment: NetworkEnvironment;
   /** Whether br_netfilter shows IPv4 packets within a bridge to the firewall. */
   readonly filtersBridges: boolean;

@@ -13,6 +13,7 @@ import { BRIDGE_FILTER } from '../../linux/proc/sysctl.ts';
 import type { System } from '../../linux/system.ts';
 import type { Route, Topology } from '../topology/topology.ts';
 import type { ForwardingPath } from './forwarding-path.ts';
+import { isFromPrivateBridge } from './private-bridges.ts';
 import { headersOf, readRules } from './trace.ts';
 
 const UNREAD: Evaluation = { verdict: 'unknown', rule: null };
@@ -56,6 +57,7 @@ export async function traceForwarding(
     entered: topology.networks.find(
       ({ device, subnets }) => device === found.iface && subnets.some((subnet) => cidrContains(subnet, ip)),
     ),
+    isFromPrivateBridge: !isBridged && rules !== null && isFromPrivateBridge(rules, packet),
     firewall: isFiltered ? firewall : UNFILTERED,
   };
 }

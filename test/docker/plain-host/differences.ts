@@ -31,9 +31,9 @@ export const DIFFERENCES: readonly Difference[] = [
     covers: (each) => ['peer', "peer's shared"].includes(each.client.role) && toSharedContainer(each),
   },
   {
-    client: "containers on another member's private bridges, which Docker masquerades to that host's address",
-    target: 'the same',
-    onMember: 'open',
+    client: "containers on another member's private bridges",
+    target: 'the same, which Docker before 28 leaves partly open',
+    onMember: 'may be closed',
     covers: (each) => each.client.role === "peer's private" && toSharedContainer(each),
   },
   {

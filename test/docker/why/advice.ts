@@ -27,6 +27,8 @@ const STEPS: readonly Step[] = [
 ];
 
 /** Separates the way that opens less from host access. */
+/** The last alternative for a client on a private bridge. private-bridges.test.ts follows it. */
+const PUBLISHING = / Or publish the port of .*/;
 const ALTERNATIVE = / If \S+ has to keep the network mode host, /;
 
 export function isFollowable(fix: string): boolean {
@@ -34,7 +36,7 @@ export function isFollowable(fix: string): boolean {
 }
 
 export function alternativesIn(fix: string): readonly string[] {
-  return fix.split(ALTERNATIVE);
+  return fix.replace(PUBLISHING, '').split(ALTERNATIVE);
 }
 
 /** Returns the question with the name that the advice gives, if it gives one. */

@@ -191,6 +191,7 @@ describe('with docker0, and forwarding already on', () => {
     await startGateway(docker, rules);
     expect(await seenAs(client, LOCAL)).toBe('10.5.1.1');
     expect(await seenAs(client, REMOTE)).toBe(a.address);
+    expect(await isBlocked(onPrivateBridge, REMOTE)).toBe(true);
   });
 
   test("the manual's rule closes an open gateway, although a VPN puts its accept first", async () => {
@@ -269,9 +270,10 @@ describe('between a boot and the start of Docker', () => {
     expect(await Promise.all([isBlocked(client, destination), ...datagrams])).toEqual([true, false, false]);
   });
 
-  test('the host and its private bridges still reach the remote container', async () => {
+  test('the host still reaches the remote container, and its private bridges reach only the LAN', async () => {
     expect(await seenAs(a, REMOTE, PORT, a.address)).toBe(a.address);
-    expect(await seenAs(onPrivateBridge, REMOTE)).toBe(a.address);
+    expect(await seenAs(onPrivateBridge, externalHost.address)).toBe(a.address);
+    expect(await isBlocked(onPrivateBridge, REMOTE)).toBe(true);
   });
 
   test("the administrator's destination NAT still leads to the remote container", async () => {

@@ -25,6 +25,7 @@ export async function observeHost(agent: AgentParts): Promise<HostState> {
     catalog: services?.catalog ?? null,
     addresses,
     brokenBridges: brokenBridges(agent),
+    allowedSources: dataPlane.snapshot?.config.AllowedSources ?? [],
     environment,
     firewalld: agent.extras.strictForwarding.current,
     filtersBridges: bridgeFilter === '1',

@@ -20,8 +20,8 @@ export interface GatewayFacts extends ClientFacts {
 }
 
 export interface GatewayPlan {
-  /** What the gateway filter is built from; null if the host gets none. */
-  readonly filter: GatewayNeeds | null;
+  /** What the gateway filter is built from; `open` if all clients are admitted, and null on a host of pods. */
+  readonly filter: GatewayNeeds | 'open' | null;
   /**
    * Whether the chains of nftables have to be read. They can only narrow what iptables admits, so hosts where
    * iptables admits no client skip them.
@@ -56,7 +56,9 @@ export function planGateway(facts: GatewayFacts): GatewayPlan {
   const clients = isGateway ? admittedClients(facts) : [];
   const possiblePods = ingress.filterSubnet ? [] : cniLinks.uncertain.map((name) => ({ in: name }));
   return {
-    filter: clients && { isGateway, admitted: [...clients, ...possiblePods], cniLinks: cniLinks.certain },
+    filter: clients
+      ? { isGateway, admitted: [...clients, ...possiblePods], cniLinks: cniLinks.certain }
+      : 'open',
     needsNativeChains: clients?.length !== 0,
   };
 }

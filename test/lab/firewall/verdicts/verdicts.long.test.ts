@@ -1,5 +1,5 @@
 /**
- * Every packet keeps the verdict that the oldest supported release gave it. Two equal hosts, one with that
+ * Every packet keeps the verdict that the oldest supported release gave it, apart from the leaks closed since. Two equal hosts, one with that
  * release and one with this build, get the same containers, foreign rules and packets on a real kernel.
  * TSFLANNEL_TEST_SEED repeats a run's foreign rules.
  */
@@ -217,6 +217,7 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
     const now = await built.verdicts(probes);
     const differences = probes
       .filter((probe) => before.get(probe.name) !== now.get(probe.name) && !isExempt(probe))
+      .filter((probe) => !(leavesPrivateBridge(probe) && now.get(probe.name) === DROPPED))
       .map(({ name }) => `${name}: was ${before.get(name)}; is ${now.get(name)}`);
     if (differences.length === 0) return before;
     const report = [
@@ -286,6 +287,13 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
     for (const family of FAMILIES) expectLandmarks(family, LANDMARKS);
     if (layout.path === 'vxlan') for (const family of FAMILIES) expectLandmarks(family, TUNNEL_LANDMARKS);
     if (layout.hasNamedNetworks) expectLandmarks(4, NAMED_LANDMARKS);
+  });
+
+  test('a private bridge, which the release left open, reaches no remote container', async () => {
+    const opening = probes.filter(({ name }) => / (datagram|connection) from composed to remote$/.test(name));
+    expect(opening.every(leavesPrivateBridge)).toBe(true);
+    expect([...(await released.verdicts(opening)).values()]).not.toContain(DROPPED);
+    expect(new Set((await built.verdicts(opening)).values())).toEqual(new Set([DROPPED]));
   });
 
   test('the agent answers the queries that it takes', async () => {
@@ -453,6 +461,12 @@ function datagramToRemote(family: Family): string {
 /** The verdicts of the datagrams from `remote` to `web`, in both families. */
 function fromRemote(verdicts: Verdicts): readonly (string | undefined)[] {
   return FAMILIES.map((family) => verdicts.get(`IPv${family} datagram from remote to web`));
+}
+
+/** Whether the probe is for another host's container, and comes from outside the cluster's networks through a private bridge. */
+function leavesPrivateBridge({ link, from, to }: Probe): boolean {
+  const isFromOutside = !NETWORKS.some((network) => cidrContains(network, from));
+  return ['composed', 'overlapping'].includes(link) && isFromOutside && REMOTE.addresses.includes(to);
 }
 
 function isOwn(address: Ip): boolean {

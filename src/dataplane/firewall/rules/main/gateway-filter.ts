@@ -7,14 +7,22 @@
  * that the container's host can filter them. On a host that is no gateway, all packets keep their source, in case a
  * masquerade is added while no agent runs.
  *
+ * The same packets meet the filter of private-bridges.ts first, also on a gateway that is open to its clients.
+ *
  * The base chain has the type nat, so it sees only the first packet of a connection and costs later packets nothing.
  */
 import { POSTROUTING } from '../../../../linux/firewall/hooks.ts';
-import { baseChain, type Chain, regularChain } from '../../../../linux/firewall/nft/nft-description.ts';
+import {
+  baseChain,
+  type Chain,
+  type NamedSet,
+  regularChain,
+} from '../../../../linux/firewall/nft/nft-description.ts';
 import { anyOf } from '../../../../linux/firewall/nft/nft-text.ts';
 import { CLIENT_PORT_MIN } from '../common/mid-stream.ts';
 import { containerSubnets, type LocalBridges } from '../config.ts';
 import { LOCAL_BRIDGES_CHAIN, localBridgesChain } from './local-bridges.ts';
+import { PRIVATE_BRIDGES_CHAIN, privateBridgeFilter } from './private-bridges.ts';
 import { type Context, ECHO_REQUEST, networkParts, outsideNetwork } from './table-context.ts';
 
 /** The chain that accepts the admitted clients. `doctor` reads them from it. */
@@ -42,6 +50,7 @@ export interface GatewayNeeds {
 }
 
 export interface GatewayFilter {
+  readonly sets: readonly NamedSet[];
   readonly chains: readonly Chain[];
   /**
    * The rules for the base chain of forwarded packets, on a host that has that chain anyway. These rules end the
@@ -50,15 +59,23 @@ export interface GatewayFilter {
   readonly forward: readonly string[];
 }
 
-export const NO_GATEWAY_FILTER: GatewayFilter = { chains: [], forward: [] };
+export const NO_GATEWAY_FILTER: GatewayFilter = { sets: [], chains: [], forward: [] };
 
 /** The chains and rules of the gateway filter. Their table needs `tsf-members` and the chain of local bridges. */
-export function gatewayFilter(
-  context: Context,
-  { isGateway, admitted, cniLinks }: GatewayNeeds,
-): GatewayFilter {
+export function gatewayFilter(context: Context, needs: GatewayNeeds | 'open'): GatewayFilter {
   const { family, f, ip } = context;
+  const matches = toRemoteContainers(context);
+  const leadingTo = (chain: string): Chain =>
+    baseChain(
+      'tsf-gateway',
+      POSTROUTING.gatewayClients,
+      matches.map((match) => `${match} goto ${chain}`),
+    );
+  const { sets, chains: forBridges } = privateBridgeFilter(context);
+  if (needs === 'open')
+    return { sets, chains: [...forBridges, leadingTo(PRIVATE_BRIDGES_CHAIN)], forward: [] };
 
+  const { isGateway, admitted, cniLinks } = needs;
   const cni = localBridgesChain(cniLinks, 'tsf-cni-links');
   const exempt = regularChain(EXEMPT_CHAIN, [
     // The host's own packets, and frames that only cross a bridge.
@@ -77,23 +94,21 @@ export function gatewayFilter(
     ECHO_REQUEST[f],
   ];
   const firstPackets = regularChain('tsf-gateway-new', [
+    `jump ${PRIVATE_BRIDGES_CHAIN}`,
     `jump ${exempt.name}`,
     ...(isGateway ? requests.map((request) => `${request} drop`) : []),
     // A source NAT to the same address changes nothing, but preempts the gateway's masquerade.
     `snat to ${ip} saddr`,
   ]);
 
-  const matches = toRemoteContainers(context);
-  const base = baseChain(
-    'tsf-gateway',
-    POSTROUTING.gatewayClients,
-    matches.map((match) => `${match} goto ${firstPackets.name}`),
-  );
-  if (!isGateway) return { chains: [cni, exempt, firstPackets, base], forward: [] };
+  const chains = [...forBridges, cni, exempt, firstPackets];
+  const base = leadingTo(firstPackets.name);
+  if (!isGateway) return { sets, chains: [...chains, base], forward: [] };
 
   const masqueraded = regularChain(TRANSLATED_CHAIN, [`jump ${exempt.name}`, 'drop']);
   return {
-    chains: [cni, exempt, firstPackets, masqueraded, base],
+    sets,
+    chains: [...chains, masqueraded, base],
     forward: matches.map((match) => `${match} ct status snat goto ${masqueraded.name}`),
   };
 }

@@ -44,15 +44,21 @@ export function findLocalBridges(config: FirewallConfig, links: readonly HostLin
 }
 
 /** Accepts the packets from local bridges, and returns for all others. */
-export function localBridgesChain(
-  { names, prefixes, exceptions }: LocalBridges = USUAL,
-  chain: Chain['name'] = LOCAL_BRIDGES_CHAIN,
-): Chain {
-  return regularChain(chain, [
+export function localBridgesChain(bridges?: LocalBridges, chain: Chain['name'] = LOCAL_BRIDGES_CHAIN): Chain {
+  return regularChain(chain, localBridgeRules(bridges, 'accept'));
+}
+
+/** The last rules of a chain that gives the packets from local bridges a verdict. */
+export function localBridgeRules(
+  bridges: LocalBridges | undefined,
+  verdict: 'accept' | 'drop',
+): readonly string[] {
+  const { names, prefixes, exceptions } = bridges ?? USUAL;
+  return [
     ...(exceptions.length > 0 ? [`iifname ${anyOf(exceptions)} return`] : []),
-    `iifname ${anyOf(names)} accept`,
-    ...prefixes.map((prefix) => `iifname "${prefix}*" accept`),
-  ]);
+    `iifname ${anyOf(names)} ${verdict}`,
+    ...prefixes.map((prefix) => `iifname "${prefix}*" ${verdict}`),
+  ];
 }
 
 /** Whether the chain of `localBridgesChain` accepts the packets from an interface. */

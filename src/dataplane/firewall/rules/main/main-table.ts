@@ -8,7 +8,7 @@ import { cidrBase, cidrFamily, cidrLength } from '../../../../lib/net/cidr.ts';
 import type { Ip } from '../../../../lib/net/ip.ts';
 import { uplinksOf } from '../../../../lib/net/uplinks.ts';
 import { FORWARD, INPUT, POSTROUTING, PREROUTING } from '../../../../linux/firewall/hooks.ts';
-import { isMatchable, nftName } from '../../../../linux/firewall/interface-names.ts';
+import { nftName } from '../../../../linux/firewall/interface-names.ts';
 import { hasMark, KUBE_PROXY_MASQUERADE, type Mark, setMark } from '../../../../linux/firewall/marks.ts';
 import {
   baseChain,
@@ -52,7 +52,13 @@ import { type GatewayFilter, type GatewayNeeds, gatewayFilter, NO_GATEWAY_FILTER
 import { crossing } from './ingress-filter.ts';
 import { LOCAL_BRIDGES_CHAIN, localBridgesChain } from './local-bridges.ts';
 import { clamping, sourceLookups } from './peer-sets.ts';
-import { type Context, ECHO_REQUEST, networkParts, outsideNetwork } from './table-context.ts';
+import {
+  type Context,
+  containerBridge,
+  ECHO_REQUEST,
+  networkParts,
+  outsideNetwork,
+} from './table-context.ts';
 import { tunnelNatChain, tunnelRechecks } from './tunnel-nat.ts';
 
 const NEIGHBOUR_DISCOVERY =
@@ -64,8 +70,11 @@ export interface TableNeeds {
   readonly openBridges: readonly string[];
   /** Whether to drop new connections from outside the cluster to this host's subnet. */
   readonly filterSubnet: boolean;
-  /** What the gateway filter is built from; null or left out if the host needs none. */
-  readonly gateway?: GatewayNeeds | null;
+  /**
+   * What the gateway filter is built from. `open` leaves only its part for private bridges. Null or left out if the
+   * host needs neither.
+   */
+  readonly gateway?: GatewayNeeds | 'open' | null;
   /** The mark by which Docker accepts packets; null if none is configured. */
   readonly acceptMark: Mark | null;
   /** True in a user namespace, where newer kernels refuse rules that rewrite an IP header. */
@@ -109,7 +118,8 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
   const filters = config.flannelRules ? { ...needs, ...NO_FILTERS } : needs;
   const ingress = ingressFilter(context, filters);
   const gateway = filters.gateway ? gatewayFilter(context, filters.gateway) : NO_GATEWAY_FILTER;
-  const usesLocalBridges = filters.filterSubnet || gateway !== NO_GATEWAY_FILTER;
+  const usesLocalBridges =
+    filters.filterSubnet || (gateway !== NO_GATEWAY_FILTER && filters.gateway !== 'open');
 
   const chains = [
     ...bridged.chains,
@@ -130,7 +140,7 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
   ];
   return {
     family: ip,
-    sets: [...sets, ...bridged.sets, ...ingress.sets],
+    sets: [...sets, ...bridged.sets, ...ingress.sets, ...gateway.sets],
     chains,
     rechecks: [...ingress.rechecks, ...tunnelRechecks(family)],
   };
@@ -157,11 +167,6 @@ function preroutingChain(context: Context, lookups: readonly SetLookup[], bridge
     ...bridged.prerouting,
     ...forgedSources(context),
   ]);
-}
-
-/** The bridge of this host's subnet as nft writes it; null if there is none, or if other hosts' packets arrive on it. */
-function containerBridge({ family: { bridge }, uplinks }: Context): string | null {
-  return bridge !== undefined && isMatchable(bridge) && !uplinks.includes(bridge) ? nftName(bridge) : null;
 }
 
 /**

@@ -1,6 +1,7 @@
 /** The values and matches that the chains of the main table share. Pure. */
 import type { Cidr } from '../../../../lib/net/cidr.ts';
 import type { Family } from '../../../../lib/net/ip.ts';
+import { isMatchable, nftName } from '../../../../linux/firewall/interface-names.ts';
 import type { FirewallConfig, FirewallFamily } from '../config.ts';
 
 export const ECHO_REQUEST = { 4: 'icmp type echo-request', 6: 'icmpv6 type echo-request' } as const;
@@ -20,6 +21,11 @@ export interface Context {
 /** The expressions that together match the container network. */
 export function networkParts({ family, former }: Context): readonly string[] {
   return [family.network, ...(former.length > 0 ? ['@tsf-former-subnets'] : [])];
+}
+
+/** The bridge of this host's subnet as nft writes it; null if there is none, or if other hosts' packets arrive on it. */
+export function containerBridge({ family: { bridge }, uplinks }: Context): string | null {
+  return bridge !== undefined && isMatchable(bridge) && !uplinks.includes(bridge) ? nftName(bridge) : null;
 }
 
 export function outsideNetwork(context: Context, side: 'saddr' | 'daddr'): string {

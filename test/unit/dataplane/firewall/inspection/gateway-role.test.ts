@@ -71,19 +71,19 @@ describe('the kind of host', () => {
     'iifname "br-*" masquerade',
   ])('%s makes a gateway', (rule) => {
     const host = hostWith({ nat: [rule], links: ['wg0 wireguard 10.8.0.1/24'] });
-    expect(planGateway(host).filter?.isGateway).toBe(true);
+    expect(planGateway(host).filter).toMatchObject({ isGateway: true });
   });
 
   test("Docker's masquerade of a bridge with a virtual machine makes a gateway", () => {
-    expect(planGateway(hostWith({ nat: [OF_DOCKER], links: [`${COMPOSE} tap0`] })).filter?.isGateway).toBe(
-      true,
-    );
+    expect(planGateway(hostWith({ nat: [OF_DOCKER], links: [`${COMPOSE} tap0`] })).filter).toMatchObject({
+      isGateway: true,
+    });
   });
 
   test('a host whose source NAT cannot be read counts as a gateway', () => {
     const host = hostWith();
     const rules = { ...host.rules, sourceNat: { rules: [], isComplete: false } };
-    expect(planGateway({ ...host, rules }).filter?.isGateway).toBe(true);
+    expect(planGateway({ ...host, rules }).filter).toMatchObject({ isGateway: true });
   });
 
   test.each<[string, Partial<GatewayFacts>]>([
@@ -99,7 +99,7 @@ describe('the kind of host', () => {
   });
 
   test('native chains are needed only where iptables admits clients', () => {
-    expect(planGateway(hostWith({ policy: 'ACCEPT' }))).toEqual({ filter: null, needsNativeChains: true });
+    expect(planGateway(hostWith({ policy: 'ACCEPT' }))).toEqual({ filter: 'open', needsNativeChains: true });
     expect(planGateway(hostWith()).needsNativeChains).toBe(false);
   });
 });
@@ -108,7 +108,7 @@ describe('the senders behind an interface', () => {
   function sendersOn(link: string, setup: Setup = {}, more: Partial<GatewayFacts> = {}): string {
     const [name = ''] = link.split(' ');
     const { filter } = planGateway({ ...hostWith({ ...setup, links: [link] }), ...more });
-    if (filter === null) return 'unfiltered';
+    if (filter === null || filter === 'open') return 'unfiltered';
     if (isMatchedBy(filter.cniLinks, name)) return 'containers';
     return filter.admitted.some((clients) => clients.in === name) ? 'possible pods' : 'clients';
   }
@@ -152,7 +152,7 @@ describe('the senders behind an interface', () => {
 
   test("LXC's bridge is not taken for a pod of Cilium if it appears while no agent runs", () => {
     const { filter } = planGateway(hostWith({ hasKubelet: true }));
-    expect(filter && isMatchedBy(filter.cniLinks, 'lxcbr0')).toBe(false);
+    expect(filter !== 'open' && filter && isMatchedBy(filter.cniLinks, 'lxcbr0')).toBe(false);
   });
 
   test('pods with usual interface names change no rule', () => {
