@@ -2,7 +2,8 @@
  * Keeps the confirmations of this host's addresses in `confirmations.json` for the next agent. The file is in the run
  * directory, because it must be current even when the disk takes no writes.
  */
-import { existsSync, writeFileSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
+import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { MEMBERS_MAX } from '../../config/limits.ts';
 import { messageOf } from '../../lib/errors.ts';
@@ -24,18 +25,23 @@ const FORMAT: StateFormat<SavedConfirmations & { readonly bootId: string }> = {
 export interface ConfirmationsFileOptions {
   readonly runDir: string;
   readonly bootId: string;
-  /** Whether the kernel has the policy rules of an earlier agent. */
-  readonly hasPolicyRules: boolean;
+  /** Which kind of agent has left the kernel's policy rules: one that keeps this file, or 1.3.0. Null without rules. */
+  readonly policyRulesOf: 'saving-agent' | 'older-agent' | null;
   readonly log: Pick<Log, 'warn'>;
 }
 
-/** Reads the last agent's file. One that is damaged, or from before the last boot, confirms nothing. */
+/**
+ * Reads the last agent's file. It confirms nothing if it is damaged or from before the last boot, or if its agent's rules
+ * are gone: after a rollback, 1.3.0 may have given the addresses to other containers without recording that.
+ */
 export async function openConfirmationsFile(options: ConfirmationsFileOptions): Promise<ConfirmationStore> {
-  const { runDir, bootId, hasPolicyRules, log } = options;
+  const { runDir, bootId, policyRulesOf, log } = options;
   const file = new StateFile(join(runDir, 'confirmations.json'), FORMAT);
-  const saved = await file.readOfBoot(bootId).catch(() => null);
+  const saved = policyRulesOf === 'saving-agent' ? await file.readOfBoot(bootId).catch(() => null) : null;
+  // Once this agent has written its rules, the next one would trust an outdated file.
+  if (policyRulesOf !== 'saving-agent') await rm(file.path, { force: true }).catch(() => undefined);
   // 1.3.0 writes no such file. The addresses that it has opened stay open, so that the upgrade cuts no traffic.
-  const isUpgrade = hasPolicyRules && !existsSync(file.path);
+  const isUpgrade = policyRulesOf === 'older-agent';
   return {
     earlier: isUpgrade ? 'logged' : (saved ?? NOTHING_CONFIRMED),
     save(confirmations: SavedConfirmations): void {

@@ -49,6 +49,12 @@ interface ServerGroup {
   readonly addresses: readonly Ip[];
 }
 
+/**
+ * An empty set that shows that the table's last writer has kept confirmations.json up to date. 1.3.0 does not keep that
+ * file, and rewrites the table without this set.
+ */
+export const SAVING_AGENT_SET: ObjectName = 'tsf-confirmations-saved';
+
 const REVERSED = hex(CONNECTION_MARKS.reversed.value);
 const MARK_REVERSED = `ct mark set ct mark | ${REVERSED}`;
 /** Matches a packet from the middle of a connection whose start conntrack has not seen. */
@@ -74,6 +80,7 @@ export function policyTables(networks: readonly PolicyNetwork[]): readonly Table
     closedSet(networks.flatMap(({ closures = [] }) => closures)),
     ...clientSets(networks, groups),
     ...ATTEMPT_RECORD.sets,
+    growingSet(SAVING_AGENT_SET, 'ipv4_addr', []),
     ...marks.sets,
     ...check.sets,
     ...enforced.map(({ id }) => openedSet(id)),
