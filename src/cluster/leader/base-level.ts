@@ -9,10 +9,10 @@ import type { RaftStatus, ReplicaId } from '../../../raft/index.ts';
 import { backoffMs } from '../../lib/async/backoff.ts';
 import { deadline } from '../../lib/async/deadline.ts';
 import { rethrow, Worker } from '../../lib/async/worker.ts';
-import { TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError } from '../../lib/errors.ts';
 import type { Log } from '../../lib/logging/log.ts';
 import { ADDRESS_LOOKUPS_MAX, agentsIn, type RpcClient } from '../rpc/rpc.ts';
-import { BASE_LEVEL, commandVersion, type Proposal } from '../state/command.ts';
+import { BASE_LEVEL, type CommandResult, commandVersion, type Proposal } from '../state/command.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 import type { ClusterState } from '../state/state.ts';
 import type { MemberLevels } from './member-levels.ts';
@@ -26,6 +26,10 @@ const VOTER_PAUSE_MS = 2_000;
 const LEARNER_PAUSE_MS_MIN = 2_000;
 const LEARNER_PAUSE_MS_MAX = 600_000;
 
+interface Applied {
+  readonly result: CommandResult;
+}
+
 /** The part of a replica that raises the level. */
 export interface RaisingReplica extends RpcClient {
   readonly identity: { readonly nodeId: NodeId };
@@ -35,7 +39,7 @@ export interface RaisingReplica extends RpcClient {
   readonly sessions: { with(replica: ReplicaId): { readonly openedMs: number } | null };
   isVoter(): boolean;
   readBarrier(signal: AbortSignal): Promise<void>;
-  propose(proposal: Proposal, signal: AbortSignal): Promise<unknown>;
+  propose(proposal: Proposal, signal: AbortSignal): Promise<Applied>;
   onChange(listener: () => void): () => void;
 }
 
@@ -50,6 +54,7 @@ export class BaseLevel implements AsyncDisposable {
   #blocking: readonly { readonly id: ReplicaId; readonly openedMs: number }[] = [];
   /** The names of the responding members that keep the level down, as last logged. */
   #logged = '';
+  #loggedRefusal = '';
   #learnerAttempts = 1;
 
   constructor(replica: RaisingReplica, log: Log) {
@@ -77,12 +82,12 @@ export class BaseLevel implements AsyncDisposable {
     const replica = this.#replica;
     const attempt = deadline(ATTEMPT_MS, signal);
     if (replica.isVoter()) {
-      if (!this.#isStillBlocked()) await this.#raiseAsVoter(attempt).catch(ignoreRefusal);
+      if (!this.#isStillBlocked()) this.#logRefusal(await refusalOf(this.#raiseAsVoter(attempt)));
       return this.#worker.wake(VOTER_PAUSE_MS);
     }
 
     this.#absentSinceMs = null;
-    await raiseAsLearner(replica, attempt);
+    this.#logRefusal(await raiseAsLearner(replica, attempt));
     if (replica.raft.leader !== null) this.#learnerAttempts += 1;
     const pauseMs = backoffMs(this.#learnerAttempts, LEARNER_PAUSE_MS_MIN, LEARNER_PAUSE_MS_MAX);
     this.#worker.wake(pauseMs);
@@ -94,7 +99,7 @@ export class BaseLevel implements AsyncDisposable {
   }
 
   /** Raises the level unless a responding member supports less, because that member's agent would stop. */
-  async #raiseAsVoter(signal: AbortSignal): Promise<void> {
+  async #raiseAsVoter(signal: AbortSignal): Promise<Applied | undefined> {
     const replica = this.#replica;
     // An absence counts only while every survey confirms it. Otherwise this voter may be the one that was cut off.
     const absentSinceMs = this.#absentSinceMs;
@@ -112,13 +117,20 @@ export class BaseLevel implements AsyncDisposable {
     const connected = await connectedToVoters(replica, doubtful, signal);
     if (connected === null) return;
     const responding = obstacles.filter(({ replicaId }) => connected.has(replicaId));
-    if (responding.length > 0) return this.#logKept(responding.map(({ name }) => name));
+    if (responding.length > 0) return void this.#logKept(responding.map(({ name }) => name));
 
     this.#absentSinceMs = absentSinceMs ?? performance.now();
     if (obstacles.length > 0 && performance.now() - this.#absentSinceMs < ABSENCE_MS) return;
     // A host that has joined during the survey was not asked.
     if (replica.state?.nextReplicaId !== surveyed) return;
-    await replica.propose({ kind: 'raise-level', featureLevel: BASE_LEVEL }, signal);
+    return await replica.propose({ kind: 'raise-level', featureLevel: BASE_LEVEL }, signal);
+  }
+
+  /** Logs a refusal once, although the attempts go on. */
+  #logRefusal(refusal: UserError | null): void {
+    if (refusal === null || refusal.text === this.#loggedRefusal) return;
+    this.#loggedRefusal = refusal.text;
+    this.#log.info('level-kept', `The feature level stays: ${refusal.text}`, { fix: refusal.fix });
   }
 
   #logKept(hosts: readonly string[]): void {
@@ -133,19 +145,19 @@ export class BaseLevel implements AsyncDisposable {
 /**
  * Has the leader raise the level far enough for this host's names and addresses. A learner may not propose
  * `raise-level`. So it proposes a `member-drain` that changes nothing, for which any leader raises the level unless a
- * member was last seen to support less. Does nothing if that fails.
+ * member was last seen to support less. Resolves with the leader's refusal, if there is one.
  */
-export async function raiseAsLearner(replica: RaisingReplica, signal: AbortSignal): Promise<void> {
+export async function raiseAsLearner(
+  replica: RaisingReplica,
+  signal: AbortSignal,
+): Promise<UserError | null> {
   const resume = { kind: 'member-drain', nodeId: replica.identity.nodeId, drained: false } as const;
   const isNeeded = (): boolean => (replica.state?.featureLevel ?? 0) < commandVersion(resume);
-  if (!isNeeded()) return;
-  try {
-    // No host is drained below the command's level. An outdated state could hide a drain, which the command would end.
-    await replica.readBarrier(signal);
-    if (isNeeded()) await replica.propose(resume, signal);
-  } catch (error) {
-    ignoreRefusal(error);
-  }
+  if (!isNeeded()) return null;
+  // No host is drained below the command's level. An outdated state could hide a drain, which the command would end.
+  return await refusalOf(
+    replica.readBarrier(signal).then(() => (isNeeded() ? replica.propose(resume, signal) : undefined)),
+  );
 }
 
 /** Those of `members` that have a session with this voter or a connected one; null if such a voter does not respond. */
@@ -171,7 +183,13 @@ async function connectedToVoters(
   return new Set(connected);
 }
 
-/** Rethrows anything but a refusal or a lack of quorum, which `status` reports by itself. */
-function ignoreRefusal(error: unknown): void {
-  if (!(error instanceof TsflannelError)) throw error;
+/** The refusal of a proposal, whether it is thrown or returned. Null for a lack of quorum, which `status` reports by itself. */
+async function refusalOf(attempt: Promise<Applied | undefined>): Promise<UserError | null> {
+  try {
+    const result = (await attempt)?.result;
+    return result?.kind === 'refused' ? result.refusal : null;
+  } catch (error) {
+    if (!(error instanceof TsflannelError)) throw error;
+    return error.refusal.exitCode === EXIT.noQuorum ? null : error.refusal;
+  }
 }

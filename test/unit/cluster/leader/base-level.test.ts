@@ -19,7 +19,7 @@ function start(isVoter: boolean, old: 'upgraded' | 'absent' | 'connected' | 'con
   const log = cluster(3);
   const world = {
     old,
-    isRefusing: false,
+    refusal: null as 'thrown' | 'returned' | 'no quorum' | null,
     isVoterSilent: false,
     surveys: 0,
     onBarrier: () => {},
@@ -66,18 +66,28 @@ function start(isVoter: boolean, old: 'upgraded' | 'absent' | 'connected' | 'con
     readBarrier: async () => world.onBarrier(),
     async propose(proposal) {
       proposed.push(proposal);
-      if (world.isRefusing) throw fakeError('feature-level', EXIT.usage, 'Too old.', 'Upgrade.');
-      log.apply({ kind: 'raise-level', featureLevel: proposal.kind === 'raise-level' ? 11 : 9 });
+      const error = fakeError(
+        'feature-level',
+        world.refusal === 'no quorum' ? EXIT.noQuorum : EXIT.usage,
+        'Too old.',
+        'Upgrade.',
+      );
+      if (world.refusal === 'returned') return { result: { kind: 'refused', refusal: error.refusal } };
+      if (world.refusal !== null) throw error;
+      return {
+        result: log.apply({ kind: 'raise-level', featureLevel: proposal.kind === 'raise-level' ? 11 : 9 }),
+      };
     },
     onChange: changeEvents().onChange,
   };
-  const baseLevel = new BaseLevel(replica, recordingLog().log);
+  const { log: logger, events } = recordingLog();
+  const baseLevel = new BaseLevel(replica, logger);
   onTestFinished(() => baseLevel[Symbol.asyncDispose]());
   const levelAfter = async (seconds: number): Promise<number> => {
     await vi.advanceTimersByTimeAsync(seconds * 1_000);
     return log.state.featureLevel;
   };
-  return { log, world, proposed, levelAfter };
+  return { log, world, proposed, levelAfter, events };
 }
 
 test('a voter raises the level at once, and only once, if all members were last seen to support it', async () => {
@@ -156,8 +166,21 @@ test('a learner does not end a drain that its own log has not shown yet', async 
 
 test('a learner that is refused asks ever less often', async () => {
   const { levelAfter, world, proposed } = start(false, 'connected');
-  world.isRefusing = true;
+  world.refusal = 'thrown';
   await levelAfter(3_600);
   expect(proposed.length).toBeGreaterThan(5);
   expect(proposed.length).toBeLessThan(20);
+});
+
+test.each([
+  ['thrown', 1],
+  ['returned', 1],
+  ['no quorum', 0],
+] as const)('an error that is %s is logged %i times, by a learner as by a voter', async (refusal, count) => {
+  for (const isVoter of [false, true]) {
+    const { levelAfter, world, events } = start(isVoter, 'upgraded');
+    world.refusal = refusal;
+    await levelAfter(60);
+    expect(events).toEqual(Array(count).fill({ event: 'level-kept', fields: { fix: 'Upgrade.' } }));
+  }
 });
