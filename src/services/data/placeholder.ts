@@ -20,6 +20,13 @@ export function placeholderLabel({ project, service, host }: Omit<Placeholder, '
   return `${MOVED_LABEL}=${project}/${service}/${host}`;
 }
 
+/** The placeholders among a host's containers. */
+export function placeholdersIn(
+  containers: readonly { readonly name: string; readonly labels: Readonly<Record<string, string>> }[],
+): readonly Placeholder[] {
+  return containers.flatMap(({ name, labels }) => parsePlaceholder(name, labels[MOVED_LABEL]) ?? []);
+}
+
 /** Parses the value of a container's MOVED_LABEL; null if the container is no placeholder. */
 export function parsePlaceholder(name: string, value = ''): Placeholder | null {
   const [, project, service, host] = /^([\w-]+)\/([\w.-]+)\/(\S+)$/.exec(value) ?? [];

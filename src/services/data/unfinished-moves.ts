@@ -2,11 +2,10 @@
 import { readdir } from 'node:fs/promises';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { MOVED_LABEL } from '../../config/domain.ts';
 import { groupBy } from '../../lib/collections/group-by.ts';
 import { COMPOSE_PROJECT, type EngineContainer } from '../../runtime/containers/containers.ts';
 import { type PendingMove, readPendingMove } from './move-record.ts';
-import { parsePlaceholder } from './placeholder.ts';
+import { placeholdersIn } from './placeholder.ts';
 import { placementsDirectory } from './placement-record.ts';
 
 /** The pending moves to this host, by project. Leaves out an unreadable record, which the next `spread` reports. */
@@ -24,9 +23,6 @@ export function moveProblems(
   moves: ReadonlyMap<string, PendingMove>,
   containers: readonly Pick<EngineContainer, 'name' | 'labels'>[],
 ): readonly Problem[] {
-  const placeholders = containers.flatMap(
-    ({ name, labels }) => parsePlaceholder(name, labels[MOVED_LABEL]) ?? [],
-  );
   return [
     ...[...moves].map(([project, { containers: old, host, command, isCancelled = false }]) =>
       problem('move-unfinished', {
@@ -37,7 +33,7 @@ export function moveProblems(
         isCancelled,
       }),
     ),
-    ...[...groupBy(placeholders, ({ project }) => project)].map(([project, own]) =>
+    ...[...groupBy(placeholdersIn(containers), ({ project }) => project)].map(([project, own]) =>
       problem('service-moved-away', {
         project,
         services: [...new Set(own.map(({ service }) => service))],

@@ -14,7 +14,7 @@ import { hasPolicy } from '../../../config/restrictions.ts';
 import { groupBy } from '../../../lib/collections/group-by.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
-import type { EngineContainer } from '../../../runtime/containers/containers.ts';
+import { COMPOSE_PROJECT, type EngineContainer } from '../../../runtime/containers/containers.ts';
 import { misplacedAddresses } from '../../../runtime/containers/fixed-addresses.ts';
 import { findSharedMacs, type SharedMac } from '../../../runtime/containers/shared-macs.ts';
 import type { EngineInfo, EngineNetwork } from '../../../runtime/engine/engine.ts';
@@ -27,6 +27,7 @@ import { localContainers } from '../../../services/catalog/local/local-container
 import { serviceInName } from '../../../services/catalog/name-grammar.ts';
 import type { SecondCopy, SpreadProject } from '../../../services/data/misplaced.ts';
 import { unplacedContainers } from '../../../services/data/missed-placement.ts';
+import { placeholdersIn } from '../../../services/data/placeholder.ts';
 import { asProjectBridge } from '../../../services/policy/egress/project-bridges.ts';
 
 type NetworkSettings = Pick<NamedNetwork, 'id' | 'name' | 'internal' | 'egress' | 'hostAccess'>;
@@ -61,6 +62,7 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
   const unplaced = new Map(
     unplacedContainers(containers, networks, host.spreadProjects ?? []).map((one) => [one.name, one]),
   );
+  const movedProjects = placeholdersIn(containers).map(({ project }) => project);
   const described = containers.map((container): HostContainer => {
     const { id, name, labels, state, endpoints, summary } = container;
     const networkOwner = local.get(container.networkOwner ?? '')?.name;
@@ -90,6 +92,8 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
           names: [],
         };
       });
+    // A project's first move leaves its other containers on their local networks until `spread` has run here.
+    const isLeftBehind = attachments.length === 0 && movedProjects.includes(labels[COMPOSE_PROJECT] ?? '');
     return {
       name,
       id: id.slice(0, 12),
@@ -108,7 +112,7 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
       ...(replicaOf && { replicaOf }),
       ...(sharesService && { sharesService }),
       ...(copy && state !== 'stopped' && copyFields(copy)),
-      ...(unplaced.has(name) && { missesPlacement: true }),
+      ...((unplaced.has(name) || isLeftBehind) && { missesPlacement: true }),
       ...(unplaced.get(name)?.blockedBy && { onReservedNetwork: true }),
       ...(networkOwner && { networkOwner }),
       ...(hostname?.includes('.') && { hostname }),

@@ -82,9 +82,15 @@ function replacementNames({ name: project, networks }: Placement): readonly stri
 }
 
 function placementConflicts(facts: Facts): readonly Conflict[] {
-  const { placement, earlier } = facts;
+  const { placement, earlier, placeholders, claims } = facts;
   const remote = placement.services.flatMap((service) => {
-    const hosts = formerService(facts, service)?.hosts.filter((host) => host !== earlier?.host) ?? [];
+    const recorded = formerService(facts, service)?.hosts.filter((host) => host !== earlier?.host) ?? [];
+    // After a move, this host's own record is outdated or missing until `spread` has run here.
+    const hasMoved = placeholders.some((each) => each.service === service.key);
+    const claiming = claims
+      .filter((each) => hasMoved && each.service === service.key)
+      .map(({ host }) => host);
+    const hosts = recorded.length > 0 ? recorded : claiming;
     return hosts.length > 0 ? { service, hosts } : [];
   });
   const withData = remote.filter(

@@ -26,7 +26,11 @@ export async function undoSpread(context: Context): Promise<void> {
   const whole = await readWholeProject(context);
   const { run, files, facts, hasPlacement, move } = whole;
   const project = facts.placement.name;
-  const changed = hasPlacement || facts.hasLeftProject || files.listedOverride !== undefined;
+  const changed =
+    hasPlacement ||
+    facts.hasLeftProject ||
+    files.listedOverride !== undefined ||
+    facts.placeholders.length > 0;
   const plan = changed ? await checkedPlan(whole) : NOTHING_TO_DO;
   const document = { project, host: run.thisHost, changed, ...plan };
   if (!changed) return output.report({ document, text: `Project ${project} is not spread on this host.` });

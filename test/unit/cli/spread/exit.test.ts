@@ -137,6 +137,16 @@ describe('--undo', () => {
       /^Service db is placed on b\. .*"tsflannel spread a --data-from b"\.$/,
     ],
     [
+      "a database that the project's first move has taken away",
+      {
+        earlier: null,
+        containers: [],
+        placeholders: [{ name: 'shop-db-1', project: 'shop', service: 'db', host: 'b' }],
+        claims: [{ service: 'db', host: 'b' }],
+      },
+      /^Service db is placed on b\. .*"tsflannel spread a --data-from b"\.$/,
+    ],
+    [
       'a replica elsewhere',
       { earlier: recorded('a=web,db b=web') },
       /^Service web .*"tsflannel spread a"\.$/,
