@@ -9,12 +9,16 @@ export async function runStopHooks(
   shell: Shell,
   { pre_stop: hooks }: Pick<Service, 'pre_stop'>,
   container: string,
-  signal?: AbortSignal,
 ): Promise<void> {
   for (const hook of hooks) {
-    const result = await shell(hookScript(hook, container), signal);
-    if (result.code === 0) continue;
-    const text = `A pre_stop hook of ${container} has failed: ${reasonOf(result)}.`;
+    // `tail` takes the output, so that a closed connection does not end `docker exec` and leave the hook unwatched.
+    const { output } = await shell(
+      `{ ${hookScript(hook, container)} 2>&1; printf '\\n%s' $?; } | tail -c 4000`,
+    );
+    const [, complaint = '', code] = /^(.*)\n(\d+)$/s.exec(output) ?? [];
+    if (code === '0') continue;
+    const reason = reasonOf({ code: code === undefined ? null : Number(code), complaint });
+    const text = `A pre_stop hook of ${container} has failed: ${reason}.`;
     throw TsflannelError.of(
       'compose-failed',
       EXIT.failed,
@@ -37,5 +41,5 @@ function hookScript(hook: Service['pre_stop'][number], container: string): strin
     container,
     ...command,
   ];
-  return `printf '%s\\n' ${shellWord(lines.join('\n'))} | ${words.map(shellWord).join(' ')} >&2`;
+  return `printf '%s\\n' ${shellWord(lines.join('\n'))} | ${words.map(shellWord).join(' ')}`;
 }

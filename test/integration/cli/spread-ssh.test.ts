@@ -8,10 +8,10 @@ import { socketOf } from '../../../src/cli/spread/move/remote-api.ts';
 import { Ssh } from '../../../src/cli/spread/move/ssh.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
 
-/** An `ssh` whose login runs `script`, and then the command. */
+/** An `ssh` whose login runs `script`, and then the command in a session of its own, as a server does. */
 function sshWithLogin(script = ''): Ssh {
   const bin = temporaryDirectory();
-  writeFileSync(join(bin, 'ssh'), `#!/bin/sh\n${script}\nfor line; do :; done; eval "$line"\n`, {
+  writeFileSync(join(bin, 'ssh'), `#!/bin/sh\n${script}\nfor line; do :; done; exec setsid sh -c "$line"\n`, {
     mode: 0o755,
   });
   return new Ssh('host-a', { PATH: `${bin}:${process.env['PATH']}` }, false);
@@ -46,6 +46,12 @@ test('a command ends once the process that gets the heartbeats has', async () =>
   session.output.resume();
   process.kill(Number(await ssh.logIn()));
   expect((await session.ended).code).toBeNull();
+});
+
+test("a script's hanging command ends with the heartbeats too, and its trap runs", async () => {
+  using ssh = sshWithLogin();
+  const script = `trap 'echo trapped' TERM; kill ${await ssh.logIn()}; sleep 1d | cat`;
+  expect((await ssh.shell(script)).output).toBe('trapped\n');
 });
 
 test.each([

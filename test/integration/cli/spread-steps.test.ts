@@ -71,7 +71,7 @@ test('a second SIGHUP does not end the command before the old container runs aga
     listeners = process.listenerCount('SIGHUP') - others;
   };
   const done = async (): Promise<void> => undefined;
-  const oldHost = { stop, start, container: async () => DB, closeOrigins: done, discardFiles: done };
+  const oldHost = { stop, start, container: async () => DB, closeOrigins: done, output: done };
   await expect(copyAndStop(moverWith(oldHost), JOURNAL, [])).rejects.toThrow('runs on a again');
   expect(listeners).toBe(1);
 });

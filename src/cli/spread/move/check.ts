@@ -33,6 +33,7 @@ import {
   spaceConflicts,
 } from './destinations.ts';
 import { imageRisks } from './images.ts';
+import { keepingConflicts } from './kept-files.ts';
 import { otherMounts, pairConflicts, pairsOf, type StayingMount } from './mounts.ts';
 import type { OldHost, RemoteContainer, Source } from './old-host.ts';
 import { measureOrigins, toolConflicts, writerConflicts } from './origins.ts';
@@ -116,11 +117,9 @@ export async function checkMove(run: Mover, mayPull: boolean): Promise<Checked> 
     servicesOf(record),
   );
   const plan = planSpread({ ...after, incoming: incomingOf(record) });
-  const leaving = [...plan.leftovers, ...plan.placeholders.map(({ name }) => name)];
-  const present = (await run.docker.allContainers()).filter(({ name }) => !leaving.includes(name));
   rejectConflicts([
     ...prerequisiteConflicts(plan),
-    ...(await takenConflicts(arriving, present)),
+    ...(await takenConflicts(plan, arriving, await run.docker.allContainers())),
     ...(await dependencyConflicts(run, plan, move)),
   ]);
   const risks = await imageRisks(run.docker, run.oldHost, plan.placement, record.host, oldContainersOf(move));
@@ -230,7 +229,7 @@ export async function resumeMove(
 
 /** The move that copies the old host's present data; null if no arriving service has any. */
 async function planMove(
-  { oldHost, docker, stamp, words }: Pick<Mover, 'oldHost' | 'docker' | 'stamp' | 'words'>,
+  { oldHost, stamp, words }: Pick<Mover, 'oldHost' | 'stamp' | 'words'>,
   surveyed: Facts,
   site: Site,
   source: Source,
@@ -281,7 +280,7 @@ async function planMove(
   };
   rejectConflicts([
     ...(unfinished === null ? [] : replacedVolumeConflicts(unfinished, parts)),
-    ...(parts.length === 0 ? [] : await toolConflicts(docker.shell, oldHost, site, source)),
+    ...(parts.length === 0 ? [] : await toolConflicts(oldHost, site, source)),
     ...(await destinationConflicts(site, parts, facts.leftovers)),
     ...(await outsideConflicts(site, parts)),
     ...(await writerConflicts(oldHost, record)),
@@ -289,7 +288,11 @@ async function planMove(
   const sized = await measureOrigins(oldHost, site, parts, pairs);
   const doubts =
     unfinished && areUntouched(unfinished, containers) ? replacementDoubts(unfinished, sized) : null;
-  rejectConflicts([...(doubts?.conflicts ?? []), ...(await spaceConflicts(site, sized))]);
+  rejectConflicts([
+    ...(doubts?.conflicts ?? []),
+    ...(await spaceConflicts(site, sized)),
+    ...(await keepingConflicts(oldHost, source, record.containers)),
+  ]);
   const outside = parts.filter((part) => isOutside(site, part));
   return {
     record: { ...record, parts: sized },

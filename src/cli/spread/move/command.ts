@@ -29,13 +29,15 @@ import { type Checked, checkMove, type Move, type Mover, oldContainersOf } from 
 import { provideImages } from './images.ts';
 import { installCopies } from './install.ts';
 import { Journal } from './journal.ts';
+import { keepFiles } from './kept-files.ts';
 import { lockProject } from './lock.ts';
 import { OldHost } from './old-host.ts';
-import { isSettled, servicesOf } from './pending.ts';
+import { isSettled, movedServices, servicesOf } from './pending.ts';
 import { awaitRunning } from './running.ts';
 import { Ssh } from './ssh.ts';
 import { discardMove, discardStaging } from './staging.ts';
 import { copyAndStop, removeOldContainers, requireCurrentCopy, withOutcome } from './take-over.ts';
+import { releasingServices } from './taken.ts';
 import {
   delegatedNetworks,
   moveDocument,
@@ -155,18 +157,20 @@ async function startWithoutMove(run: Mover, { plan, files, earlier }: Checked): 
 /** Starts the placement, and waits until the moved services work. Otherwise throws an error with the ways on and back. */
 async function startMoved(run: Mover, plan: Plan, move: PendingMove): Promise<void> {
   const { placement } = plan;
-  const moved = servicesOf(move);
+  const moved = movedServices(plan, move);
+  // Such a service is recreated only after its dependencies have started, and one of those may need the port.
+  const releasing = releasingServices(
+    plan,
+    moved.flatMap(({ ports }) => ports),
+  );
   try {
+    if (releasing.length > 0) await run.docker.compose(['stop', '--', ...keysOf(releasing)]);
     await reserveAndStart(run, plan);
-    await awaitRunning(
-      run,
-      placement.name,
-      localServices(placement).filter(({ key }) => moved.includes(key)),
-    );
+    await awaitRunning(run, placement.name, moved);
   } catch (error) {
     const created = await run.docker.containers(`project=${placement.name}`);
     const fix = `${onwardStep(plan, move.host)}\n${wayBack(plan, move, created)}`;
-    throw withOutcome(error, { text: `The data of ${shortList(moved)} is on this host now.`, fix });
+    throw withOutcome(error, { text: `The data of ${shortList(keysOf(moved))} is on this host now.`, fix });
   }
 }
 
@@ -187,7 +191,7 @@ async function moveAndStart(run: Mover, { plan, files, earlier }: Checked, move:
 
   try {
     if (source !== null && record.phase !== 'copying') {
-      for (const container of oldContainersOf(move)) await oldHost.keepFiles(container);
+      await keepFiles(oldHost, source.engine, oldContainersOf(move));
       await requireCurrentCopy(run, journal, remaining);
     }
     if (source !== null) await removeOldContainers(run, journal, source, remaining);

@@ -23,7 +23,9 @@ import {
   remapsUsers,
   type Volume,
 } from '../docker.ts';
-import { reasonOf, type Shell } from '../session.ts';
+import type { Service } from '../project.ts';
+import { reasonOf, runScript, type ScriptResult, type Shell } from '../session.ts';
+import { runStopHooks } from '../stop-hooks.ts';
 import { sourceText } from '../storage.ts';
 import { CopyFailed, type Listed, listOrigin } from './mirror.ts';
 import { IMPORT_EMPTY, type Origin, Reader } from './reader.ts';
@@ -32,8 +34,6 @@ import type { Ssh } from './ssh.ts';
 import { hostPath, type Use } from './uses.ts';
 
 const COMMAND_TIMEOUT_MS = 60_000;
-/** The most characters of a container's name that fit into an image's tag, beside its id. */
-const TAG_NAME_LENGTH_MAX = 100;
 
 export interface RemoteContainer extends ComposeContainer {
   readonly id: string;
@@ -53,6 +53,8 @@ export interface Engine {
   readonly now: number;
   readonly rootDirectory: string;
   readonly remapsUsers: boolean;
+  /** Whether it keeps its images in containerd, and not in its classic store. */
+  readonly hasContainerdStore: boolean;
 }
 
 const containerId = text(/^[0-9a-f]{64}$/);
@@ -86,6 +88,7 @@ const information = openObject({
   ID: string,
   SystemTime: string,
   DockerRootDir: string,
+  DriverStatus: optional(nullable(array(array(string)))),
   SecurityOptions: optional(nullable(array(string))),
 });
 const volumeList = openObject({ Volumes: nullable(array(parseVolume)) });
@@ -101,11 +104,6 @@ function remoteContainer(value: unknown): RemoteContainer {
     labels: Object.keys(Config.Labels),
     imageVolumes: Object.keys(Config.Volumes ?? {}),
   };
-}
-
-/** The name of the image that keeps an old container's own files. */
-export function keptImage({ name, id }: Pick<RemoteContainer, 'name' | 'id'>): string {
-  return `tsflannel-kept:${name.slice(0, TAG_NAME_LENGTH_MAX)}-${id.slice(0, 12)}`;
 }
 
 function filters(values: Readonly<Record<string, readonly string[]>>): string {
@@ -145,14 +143,27 @@ export class OldHost implements AsyncDisposable {
   async engine(): Promise<Engine> {
     this.#login ??= this.#api.open();
     await this.#login;
-    const { ID, SystemTime, DockerRootDir, SecurityOptions } = await this.#api.json('/info', information);
-    const now = Date.parse(SystemTime) / 1_000;
-    return { id: ID, now, rootDirectory: DockerRootDir, remapsUsers: remapsUsers(SecurityOptions) };
+    const info = await this.#api.json('/info', information);
+    return {
+      id: info.ID,
+      now: Date.parse(info.SystemTime) / 1_000,
+      rootDirectory: info.DockerRootDir,
+      remapsUsers: remapsUsers(info.SecurityOptions),
+      hasContainerdStore: info.DriverStatus?.flat().includes('io.containerd.snapshotter.v1') ?? false,
+    };
   }
 
   /** The output of a script, even if it fails. */
   async output(script: string): Promise<string> {
     return (await this.shell(script, deadline(COMMAND_TIMEOUT_MS))).output;
+  }
+
+  /** Runs a script that must succeed. `goal` completes the error's "Cannot". */
+  async require(goal: string, script: string, signal?: AbortSignal): Promise<void> {
+    const result = await this.shell(script, signal);
+    if (result.code === 0) return;
+    const text = `Cannot ${goal} on ${this.destination}: ${reasonOf(result)}.`;
+    throw TsflannelError.of('docker-engine', EXIT.failed, text, 'Correct this.');
   }
 
   /** The address at which the SSH server was reached; undefined if it does not tell. */
@@ -213,9 +224,7 @@ export class OldHost implements AsyncDisposable {
   /** Makes these volumes and directories readable, and returns the way to each. */
   async origins(origins: readonly string[]): Promise<(origin: string) => Origin> {
     const paths = await this.#pathsOf(origins);
-    if (!this.#reader?.has(paths)) await this.closeOrigins();
-    this.#reader ??= await Reader.start(this.#ssh, paths);
-    const reader = this.#reader;
+    const reader = await this.#readerOf(paths);
     return (origin) => reader.origin(paths[origins.indexOf(origin)] ?? origin);
   }
 
@@ -258,11 +267,20 @@ export class OldHost implements AsyncDisposable {
   /** Whether the path `inner` lies in the directory `outer` that it starts with, and no link leads it elsewhere. */
   async contains(outer: string, inner: string): Promise<boolean> {
     const originOf = await this.origins([outer, inner]);
-    const { path, start } = originOf(outer);
-    using session = await start(['test', path + inner.slice(outer.length), '-ef', originOf(inner).path]);
-    session.input.end();
-    session.output.resume();
-    return (await session.ended).code === 0;
+    const paths = [originOf(outer).path + inner.slice(outer.length), originOf(inner).path];
+    return (await this.inReader(`test ${paths.map(shellWord).join(' -ef ')}`)).code === 0;
+  }
+
+  /** The space that root may still use on the file system of Docker's images, which a container has as its root. */
+  async freeSpace(): Promise<number> {
+    const result = await this.inReader('echo $(($(stat -f -c "%f * %S" /)))');
+    if (result.code === 0) return Number(result.output);
+    throw this.copyError('Cannot read the free space', new CopyFailed(reasonOf(result), result));
+  }
+
+  /** Runs a script in the container that reads the data. */
+  async inReader(script: string): Promise<ScriptResult> {
+    return await runScript(await (await this.#readerOf([])).exec(['sh']), script);
   }
 
   /** Converts CopyFailed to the error for the user, which starts with `subject`. Returns any other error as it is. */
@@ -279,41 +297,28 @@ export class OldHost implements AsyncDisposable {
     return (await this.shell(`${command} || sudo -n ${command}`, deadline(COMMAND_TIMEOUT_MS))).code === 0;
   }
 
+  /**
+   * Runs a service's `pre_stop` hooks. Docker ends a hook only with its container, so the old host restarts the container
+   * if the connection is lost meanwhile.
+   */
+  async runStopHooks(service: Service, container: string, signal: AbortSignal): Promise<void> {
+    // The shell reports a killed command before it runs the trap, and would die of a closed connection in that write.
+    const trap = `trap : PIPE; trap ${shellWord(`docker restart ${shellWord(container)}`)} TERM`;
+    await runStopHooks((script) => this.shell(`${trap}; ${script}`, signal), service, container);
+  }
+
   /** Stops a container within its own grace period, which is why only `signal` limits the wait. */
   async stop(id: string, signal: AbortSignal): Promise<void> {
-    await this.#api.text(`/containers/${id}/stop`, { method: 'POST', signal, isSeparate: true });
+    await this.#api.text(`/containers/${id}/stop`, 'POST', signal);
   }
 
   async start(id: string): Promise<void> {
-    await this.#api.text(`/containers/${id}/start`, { method: 'POST' });
+    await this.#api.text(`/containers/${id}/start`, 'POST');
   }
 
   /** Removes a container, and keeps its volumes. Fails if it is running. */
   async remove(id: string): Promise<void> {
-    await this.#api.text(`/containers/${id}`, { method: 'DELETE' });
-  }
-
-  /**
-   * Keeps a stopped container's own files as an image, in which its variables and the labels of Compose and tsflannel are empty. Docker
-   * also stores the settings of the committed container in an image, so a second container is committed in turn.
-   */
-  async keepFiles(container: RemoteContainer, signal?: AbortSignal): Promise<void> {
-    const { id, name, variables, labels } = container;
-    const changes = [
-      ...variables.filter((key) => key !== 'PATH').map((key) => `ENV ${JSON.stringify(key)}=""`),
-      ...labels
-        .filter((key) => /^(com\.docker\.compose|io\.tsflannel)\./.test(key))
-        .map((key) => `LABEL ${JSON.stringify(key)}=""`),
-    ].map((change) => shellWord(`--change=${change}`));
-    const image = shellWord(keptImage(container));
-    const script = `docker commit ${changes.join(' ')} ${id} ${image} && second=$(docker create --network=none ${image}) || exit
-      docker commit "$second" ${image}; code=$?; docker rm --volumes "$second"; exit $code`;
-    await this.#require(`keep the files of ${name} as an image`, script, signal);
-  }
-
-  /** Deletes the images of `keepFiles`, as far as they exist. */
-  async discardFiles(containers: readonly Pick<RemoteContainer, 'name' | 'id'>[]): Promise<void> {
-    await this.output(`docker rmi ${containers.map(keptImage).map(shellWord).join(' ')}`);
+    await this.#api.text(`/containers/${id}`, 'DELETE');
   }
 
   /**
@@ -327,11 +332,17 @@ export class OldHost implements AsyncDisposable {
       return `${create} || docker container inspect ${shellWord(each.name)} || { ${IMPORT_EMPTY} ${PLACEHOLDER_IMAGE} && ${create}; } || exit`;
     });
     const script = [...lines, `sync -f ${shellWord(rootDirectory)} || sync`].join('\n');
-    await this.#require('keep Compose from starting the old data', script);
+    await this.require('keep Compose from starting the old data', script);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.closeOrigins();
+  }
+
+  async #readerOf(paths: readonly string[]): Promise<Reader> {
+    if (!this.#reader?.has(paths)) await this.closeOrigins();
+    this.#reader ??= await Reader.start(this.#ssh, paths);
+    return this.#reader;
   }
 
   async #pathsOf(origins: readonly string[]): Promise<readonly string[]> {
@@ -340,12 +351,5 @@ export class OldHost implements AsyncDisposable {
       for (const origin of origins) this.#paths.set(origin, hostPath(origin, volumes));
     }
     return origins.map((origin) => this.#paths.get(origin) ?? origin);
-  }
-
-  async #require(goal: string, script: string, signal?: AbortSignal): Promise<void> {
-    const result = await this.shell(script, signal);
-    if (result.code === 0) return;
-    const text = `Cannot ${goal} on ${this.destination}: ${reasonOf(result)}.`;
-    throw TsflannelError.of('docker-engine', EXIT.failed, text, 'Correct this.');
   }
 }

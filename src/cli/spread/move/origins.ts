@@ -2,26 +2,23 @@
 
 import type { Part, PendingMove } from '../../../services/data/move-record.ts';
 import { type Conflict, rejectConflicts } from '../placement.ts';
-import { reasonOf, runScript, type Shell } from '../session.ts';
+import { reasonOf } from '../session.ts';
 import { isOutside, type Site } from './destinations.ts';
 import { outermost, type Pair, refusal } from './mounts.ts';
 import type { OldHost, Source } from './old-host.ts';
-import { MANAGER_SCRIPT, receiverConflicts, VERSION_SCRIPT, versionConflicts } from './rsync.ts';
+import { receiverConflicts, VERSION_SCRIPT, versionConflicts } from './rsync.ts';
 import { MANUAL_WAY, writerConflict } from './uses.ts';
 
 /** Checks that both hosts have rsync, and that their Dockers give a container's users the same ids. */
 export async function toolConflicts(
-  shell: Shell,
   oldHost: Pick<OldHost, 'output'>,
   site: Pick<Site, 'remapsUsers' | 'directory'>,
   { host, engine }: Pick<Source, 'host' | 'engine'>,
 ): Promise<readonly Conflict[]> {
-  const script = `${VERSION_SCRIPT}; ${MANAGER_SCRIPT}`;
-  const here = versionConflicts('this host', (await shell(script)).output);
   const remapping = [...(site.remapsUsers ? ['this host'] : []), ...(engine.remapsUsers ? [host] : [])];
   return [
-    ...(here.length > 0 ? here : await receiverConflicts(site.directory)),
-    ...versionConflicts(host, await oldHost.output(script)),
+    ...(await receiverConflicts(site.directory)),
+    ...versionConflicts(host, await oldHost.output(VERSION_SCRIPT)),
     ...remapping.map((each) => ({
       text: `Docker on ${each} uses user namespaces, so the copied files would have the wrong owners.`,
       fix: `Instead, ${MANUAL_WAY}.`,
@@ -42,15 +39,14 @@ export async function writerConflicts(
 
 /** Returns the parts with their sizes. Throws TsflannelError (exit 7) for data that a copy would not bring along. */
 export async function measureOrigins(
-  oldHost: Pick<OldHost, 'destination' | 'origins' | 'list' | 'contains'>,
+  oldHost: Pick<OldHost, 'destination' | 'origins' | 'inReader' | 'list' | 'contains'>,
   site: Pick<Site, 'directory'>,
   parts: readonly Part[],
   pairs: readonly Pair[],
 ): Promise<readonly Part[]> {
-  const [first] = pairs;
-  if (first === undefined) return parts;
-  const originOf = await oldHost.origins([...new Set(pairs.map(({ from }) => from.source))]);
-  const probe = await runScript(await originOf(first.from.source).start(['sh']), VERSION_SCRIPT);
+  if (pairs.length === 0) return parts;
+  await oldHost.origins([...new Set(pairs.map(({ from }) => from.source))]);
+  const probe = await oldHost.inReader('rsync --version');
   if (probe.code !== 0)
     rejectConflicts([
       {

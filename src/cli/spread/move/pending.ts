@@ -2,9 +2,8 @@
 import { shortList } from '../../../lib/errors.ts';
 import type { PendingMove } from '../../../services/data/move-record.ts';
 import type { Facts } from '../facts.ts';
-import { type Conflict, localServices, rejectConflicts } from '../placement.ts';
+import { type Conflict, localServices, type PlacedService, rejectConflicts } from '../placement.ts';
 import { type Plan, planSpread } from '../plan.ts';
-import { keysOf } from '../project.ts';
 import { MOVING_GUIDE } from '../storage.ts';
 import { restoreCommand } from './way-back.ts';
 
@@ -29,6 +28,11 @@ export function isUnfinished(move: PendingMove, facts: Facts): boolean {
 
 export function servicesOf({ containers }: Pick<PendingMove, 'containers'>): readonly string[] {
   return containers.map(({ service }) => service);
+}
+
+/** The services of a move that are placed on this host. */
+export function movedServices({ placement }: Facts, move: PendingMove): readonly PlacedService[] {
+  return localServices(placement).filter(({ key }) => servicesOf(move).includes(key));
 }
 
 export function incomingOf({ host, parts }: PendingMove): NonNullable<Facts['incoming']> {
@@ -56,8 +60,7 @@ export function abandonmentRisk(move: PendingMove, { placement }: Facts): string
 export function planDespite(move: PendingMove | null, facts: Facts): Plan {
   if (move === null || move.isCancelled) return planSpread(facts);
   if (isSettled(move, facts)) return planSpread({ ...facts, incoming: incomingOf(move) });
-  const local = keysOf(localServices(facts.placement));
-  if (servicesOf(move).some((key) => local.includes(key))) rejectConflicts([unfinishedConflict(move)]);
+  if (movedServices(facts, move).length > 0) rejectConflicts([unfinishedConflict(move)]);
   const plan = planSpread(facts);
   return { ...plan, risks: [abandonmentRisk(move, facts), ...plan.risks] };
 }

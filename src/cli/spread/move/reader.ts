@@ -81,10 +81,11 @@ export class Reader implements AsyncDisposable {
   }
 
   origin(path: string): Origin {
-    return {
-      path: `/data/${this.#paths.indexOf(path)}`,
-      start: (words) => this.#ssh.start(['docker', 'exec', '--interactive', this.#name, ...words]),
-    };
+    return { path: `/data/${this.#paths.indexOf(path)}`, start: (words) => this.exec(words) };
+  }
+
+  exec(words: readonly string[]): Promise<Session> {
+    return this.#ssh.start(['docker', 'exec', '--interactive', this.#name, ...words]);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

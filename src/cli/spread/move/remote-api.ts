@@ -17,21 +17,14 @@ const PREFERRED_MINOR = 44;
 
 const versions = openObject({ ApiVersion: string, MinAPIVersion: string });
 
-export interface Call {
-  readonly method?: 'GET' | 'POST' | 'DELETE';
-  /** Replaces the time limit of a query. */
-  readonly signal?: AbortSignal;
-  /** Gives the request a session of its own, so that it does not disturb the others when it is aborted. */
-  readonly isSeparate?: boolean;
-}
-
+/** Sends one request at a time over a session that stays open. After an abort or a loss, it starts another. */
 class SshAgent extends Agent {
   /** The newest session, which tells why a request has failed. */
   session: Session | undefined;
   readonly #ssh: Ssh;
 
-  constructor(ssh: Ssh, keepAlive: boolean) {
-    super({ keepAlive, maxSockets: 1 });
+  constructor(ssh: Ssh) {
+    super({ keepAlive: true, maxSockets: 1 });
     this.#ssh = ssh;
   }
 
@@ -68,13 +61,12 @@ export function socketOf(session: Session): Duplex {
  */
 export class RemoteApi {
   readonly #ssh: Ssh;
-  /** The HTTP agent for ordinary requests, whose session stays open. */
-  readonly #shared: SshAgent;
+  readonly #agent: SshAgent;
   #prefix = '';
 
   constructor(ssh: Ssh) {
     this.#ssh = ssh;
-    this.#shared = new SshAgent(ssh, true);
+    this.#agent = new SshAgent(ssh);
   }
 
   /** Logs in, and chooses the version of the API. */
@@ -85,8 +77,8 @@ export class RemoteApi {
     this.#prefix = `/v1.${Math.max(minor(MinAPIVersion), Math.min(minor(ApiVersion), PREFERRED_MINOR))}`;
   }
 
-  async json<T>(path: string, parse: Parser<T>, call: Call = {}): Promise<T> {
-    const text = await this.text(path, call);
+  async json<T>(path: string, parse: Parser<T>): Promise<T> {
+    const text = await this.text(path);
     try {
       return parse(JSON.parse(text));
     } catch (error) {
@@ -94,9 +86,12 @@ export class RemoteApi {
     }
   }
 
-  async text(path: string, call: Call = {}): Promise<string> {
-    const { method = 'GET', signal = deadline(QUERY_TIMEOUT_MS), isSeparate = false } = call;
-    const agent = isSeparate ? new SshAgent(this.#ssh, false) : this.#shared;
+  async text(
+    path: string,
+    method = 'GET',
+    signal: AbortSignal = deadline(QUERY_TIMEOUT_MS),
+  ): Promise<string> {
+    const agent = this.#agent;
     const lost = async (cause: unknown): Promise<never> => {
       throw cause instanceof TsflannelError ? cause : await this.#ssh.failureOf(agent.session, cause);
     };

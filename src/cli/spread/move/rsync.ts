@@ -38,10 +38,9 @@ const SANDBOX = `
   exec chroot /sys setpriv --bounding-set=-sys_module,-sys_ptrace,-sys_rawio,-sys_chroot "$@"`;
 const SENDER_WAIT_MS = 10_000;
 
-/** A script that prints the version of rsync, if the host has it. */
-export const VERSION_SCRIPT = 'rsync --version';
-/** A script that prints the host's package managers. */
-export const MANAGER_SCRIPT = 'for each in apt-get dnf zypper pacman; do command -v $each; done';
+/** A script that prints the version of rsync, if the host has it, and the host's package managers. */
+export const VERSION_SCRIPT =
+  'rsync --version; for each in apt-get dnf zypper pacman; do command -v $each; done; true';
 const INSTALL_COMMANDS: Readonly<Record<string, string>> = {
   'apt-get': 'apt-get install rsync',
   dnf: 'dnf install rsync',
@@ -56,7 +55,7 @@ export interface Transfer {
   readonly receivedBytes: number;
 }
 
-/** Refuses a host without a suitable rsync. `output` is that of VERSION_SCRIPT and MANAGER_SCRIPT there. */
+/** Refuses a host without a suitable rsync. `output` is that of VERSION_SCRIPT there. */
 export function versionConflicts(host: string, output: string): readonly Conflict[] {
   const version = /^rsync +version v?(\d+\.\d+\.\d+)/m.exec(output)?.[1];
   if (version !== undefined && version.localeCompare(VERSION_MIN, 'en', { numeric: true }) >= 0) return [];
@@ -70,10 +69,10 @@ export function versionConflicts(host: string, output: string): readonly Conflic
   ];
 }
 
-/** Refuses this host if the receiver does not start in its namespaces. `directory` is any directory. */
+/** Refuses this host unless a suitable rsync starts in the receiver's namespaces. `directory` is any directory. */
 export async function receiverConflicts(directory: string): Promise<readonly Conflict[]> {
   const exit = await runScript(startConfined(directory, ['sh']), VERSION_SCRIPT);
-  if (exit.code === 0) return [];
+  if (exit.code === 0) return versionConflicts('this host', exit.output);
   const text = `Cannot run rsync in its own namespaces on this host: ${reasonOf(exit)}.`;
   return [{ text, fix: `Correct this, or ${MANUAL_WAY}.` }];
 }
@@ -104,10 +103,11 @@ export async function transfer(
   signal: AbortSignal,
 ): Promise<Transfer> {
   // Writing in place spares the disk the unchanged parts of a file. But before 3.3.0, rsync corrupts a file that ends in
-  // zeros if it also makes holes. It sends a hole as zeros, unless it compresses them.
+  // zeros if it also makes holes. It sends a hole as zeros, unless it compresses them. Some builds of 3.1 lack the
+  // compression that a newer receiver would choose for them.
   const forHoles = [
     ...(holeBytes > 0 ? ['--sparse', '--partial'] : ['--inplace']),
-    ...(holeBytes > bytes ? ['--compress'] : []),
+    ...(holeBytes > bytes ? ['--new-compress', '--compress-level=1'] : []),
   ];
   const words = ['rsync', ...OPTIONS, ...forHoles, `--rsh=${RELAY}`, `old:${origin.path}/`, '/data/'];
   const receiver = startConfined(directory, words);

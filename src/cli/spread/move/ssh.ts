@@ -57,14 +57,17 @@ export class Ssh implements Disposable {
 
   /** Starts a command, which is killed if the connection is lost. Throws TsflannelError (exit 1) if the login fails. */
   async start(words: readonly string[]): Promise<Session> {
-    const watch = `while sleep 2; kill -0 $$; do kill -0 ${await this.logIn()} || kill -9 $$; done`;
-    return this.#spawn(`(${watch}) >/dev/null 2>&1 & exec ${words.map(shellWord).join(' ')}`);
+    return await this.#startWatched(words, 'kill -KILL $$');
   }
 
-  /** Runs a script that ends by itself. Throws TsflannelError (exit 1) if the connection fails. */
+  /**
+   * Runs a script. If the connection is lost, the script and its commands get SIGTERM, which it may trap. Throws
+   * TsflannelError (exit 1) if the connection fails.
+   */
   readonly shell: Shell = async (script, signal) => {
-    await this.logIn();
-    const result = await runScript(this.#spawn('exec sh'), script, signal);
+    // An SSH server gives each session a process group, whose leader is the script unless a wrapper has forked.
+    const session = await this.#startWatched(['sh'], 'kill -TERM -$$ || kill -TERM $$');
+    const result = await runScript(session, script, signal);
     if (result.code === SSH_FAILED) throw this.failure(result);
     return result;
   };
@@ -112,6 +115,12 @@ export class Ssh implements Disposable {
   [Symbol.dispose](): void {
     for (const session of this.#sessions) session[Symbol.dispose]();
     rmSync(this.#directory, { recursive: true, force: true });
+  }
+
+  /** Starts a command beside a loop that runs `onLoss` once the sentinel has ended. */
+  async #startWatched(words: readonly string[], onLoss: string): Promise<Session> {
+    const watch = `while sleep 2; kill -0 $$; do kill -0 ${await this.logIn()} || ${onLoss}; done`;
+    return this.#spawn(`(${watch}) >/dev/null 2>&1 & exec ${words.map(shellWord).join(' ')}`);
   }
 
   async #startSentinel(): Promise<string> {

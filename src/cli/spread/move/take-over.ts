@@ -5,18 +5,18 @@ import { EXIT, messageOf, shortList, TsflannelError } from '../../../lib/errors.
 import type { OldContainer } from '../../../services/data/move-record.ts';
 import { DEFAULT_WAIT_MS } from '../../options.ts';
 import { rejectConflicts } from '../placement.ts';
-import { runStopHooks } from '../stop-hooks.ts';
 import { sourceText } from '../storage.ts';
 import type { Mover } from './check.ts';
 import { Copier, type StagedPart } from './copy.ts';
 import { requireUnusedDestinations } from './install.ts';
 import type { Journal } from './journal.ts';
-import type { Source } from './old-host.ts';
-import { keptImage, type RemoteContainer } from './old-host.ts';
+import { discardFiles, keepFiles, keepingConflicts, keptImage } from './kept-files.ts';
+import type { RemoteContainer, Source } from './old-host.ts';
 import { writerConflicts } from './origins.ts';
-import { servicesOf } from './pending.ts';
+import { movedServices, servicesOf } from './pending.ts';
 import { changedPart, isUntouched } from './resume.ts';
 import { provideCopyDirectory } from './staging.ts';
+import { takenConflicts } from './taken.ts';
 
 const KILLED_EXIT_CODE = 137;
 /** How long to wait for this host's agent to list the old containers as stopped, which normally takes two seconds. */
@@ -58,9 +58,7 @@ export async function copyAndStop(
     await oldHost.closeOrigins();
     if (running.length > 0) {
       await copier.copyLive();
-      // The copy may have taken hours, in which other containers may have come.
-      rejectConflicts(await writerConflicts(oldHost, journal.move));
-      await requireUnusedDestinations(journal);
+      await checkAgain(run, journal);
     }
 
     const stopped: RemoteContainer[] = [];
@@ -72,13 +70,13 @@ export async function copyAndStop(
       stopped.push(now);
       containers.push({ ...old, startedAt: now.startedAt });
     }
-    const { now: begunAt } = await oldHost.engine();
+    const engine = await oldHost.engine();
     const copying = copier.finish();
-    const keeping = keepFiles(run, stopped, signal);
+    const keeping = keepFiles(oldHost, engine, stopped, signal);
     // A rollback must not begin while either still runs.
     await Promise.allSettled([copying, keeping]);
     const [parts] = await Promise.all([copying, keeping]);
-    await journal.update({ phase: 'copied', begunAt, containers, parts });
+    await journal.update({ phase: 'copied', begunAt: engine.now, containers, parts });
     await requireCurrentCopy(run, journal, containers);
     signal.throwIfAborted();
   } catch (error) {
@@ -87,12 +85,19 @@ export async function copyAndStop(
   }
 }
 
-async function keepFiles(
-  { oldHost }: Taker,
-  containers: readonly RemoteContainer[],
-  signal: AbortSignal,
-): Promise<void> {
-  for (const container of containers) await oldHost.keepFiles(container, signal);
+/** Repeats the checks whose result may have changed during a copy of hours. */
+async function checkAgain({ docker, oldHost }: Taker, journal: Journal): Promise<void> {
+  const { plan, move } = journal;
+  await requireUnusedDestinations(journal);
+  rejectConflicts([
+    ...(await takenConflicts(plan, movedServices(plan, move), await docker.allContainers())),
+    ...(await keepingConflicts(
+      oldHost,
+      { host: move.host, engine: await oldHost.engine() },
+      move.containers,
+    )),
+    ...(await writerConflicts(oldHost, move)),
+  ]);
 }
 
 /**
@@ -123,8 +128,7 @@ async function stop(
   if (state !== 'stopped') context.output.remark(`Stopping ${old.name} on ${move.host}`);
   // A hook may shut the service down.
   stops.hasBegun = true;
-  if (state === 'running' && service !== undefined)
-    await runStopHooks(oldHost.shell, service, old.name, signal);
+  if (state === 'running' && service !== undefined) await oldHost.runStopHooks(service, old.name, signal);
   stops.open.add(old);
   await oldHost.stop(old.id, signal);
   stops.open.delete(old);
@@ -235,7 +239,7 @@ async function rollBack({ oldHost }: Taker, journal: Journal, stops: Stops): Pro
     };
   }
   await journal.cancel().catch(ignore);
-  if (stops.hasBegun) await oldHost.discardFiles(containers).catch(ignore);
+  if (stops.hasBegun) await discardFiles(oldHost, containers).catch(ignore);
   const state = stops.hasBegun ? `runs on ${host} again` : `was not stopped on ${host}`;
   return {
     text: names.length === 0 ? 'Nothing has moved.' : `Nothing has moved, and ${shortList(names)} ${state}.`,

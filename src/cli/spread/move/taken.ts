@@ -3,14 +3,18 @@ import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { createServer } from 'node:net';
 import type { ComposeContainer } from '../docker.ts';
-import type { Conflict, PlacedService } from '../placement.ts';
+import type { Facts } from '../facts.ts';
+import { type Conflict, localServices, type PlacedService } from '../placement.ts';
 import type { Port } from '../project.ts';
 
-/** `containers` are those of this host that stay. */
+/** Checks what these `services` need against `all` containers of this host. */
 export async function takenConflicts(
-  services: readonly Pick<PlacedService, 'key' | 'ports' | 'container_name'>[],
-  containers: readonly ComposeContainer[],
+  facts: Facts,
+  services: readonly PlacedService[],
+  all: readonly ComposeContainer[],
 ): Promise<readonly Conflict[]> {
+  const leaving = [...facts.leftovers, ...facts.placeholders.map(({ name }) => name)];
+  const containers = all.filter(({ name }) => !leaving.includes(name));
   const conflicts: Conflict[] = [];
   for (const { key, ports, container_name: name } of services) {
     if (containers.some((container) => container.name === name))
@@ -20,10 +24,36 @@ export async function takenConflicts(
       });
     for (const port of ports) {
       const code = await bindingError(port);
-      if (code !== undefined) conflicts.push(portConflict(key, port, code, containers));
+      const isReleased = code === 'EADDRINUSE' && releasingServices(facts, [port]).length > 0;
+      if (code !== undefined && !isReleased) conflicts.push(portConflict(key, port, code, containers));
     }
   }
   return conflicts;
+}
+
+/** The local services whose container holds one of these ports, which the Compose file no longer gives them. */
+export function releasingServices(
+  { placement, containers }: Facts,
+  ports: readonly Port[],
+): readonly PlacedService[] {
+  return localServices(placement).filter((service) =>
+    ports.some(
+      (port) =>
+        !publishes(service, port) &&
+        containers.some((each) => each.service === service.key && holds(each, port)),
+    ),
+  );
+}
+
+function publishes(
+  { ports }: { readonly ports: readonly Port[] },
+  { published, protocol = 'tcp' }: Port,
+): boolean {
+  return ports.some((each) => each.published === published && (each.protocol ?? 'tcp') === protocol);
+}
+
+function holds(container: ComposeContainer, port: Port): boolean {
+  return container.state !== 'stopped' && publishes(container, port);
 }
 
 function portConflict(
@@ -39,10 +69,7 @@ function portConflict(
       text: `${subject} on ${address}, which is not an address of this host.`,
       fix: "Change the address in this host's Compose file.",
     };
-  const holder = containers.find(
-    ({ state, ports }) =>
-      state !== 'stopped' && ports.some((each) => each.published === published && each.protocol === protocol),
-  );
+  const holder = containers.find((container) => holds(container, port));
   return {
     text: `${subject}, which ${holder === undefined ? 'another program' : `container ${holder.name}`} uses on this host.`,
     fix: "Free that port, or publish another one in this host's Compose file.",
