@@ -281,6 +281,14 @@ need_current_compose() {
   micromamba create --yes --prefix /var/cache/tsflannel-compose-current --channel conda-forge 'docker-compose>=5.5.1' >&2
 }
 
+# btrfs, and from conda-forge the oldest rsync that a move supports.
+need_move_programs() {
+  need_tools mkfs.btrfs:btrfs-progs || return
+  [ -x /var/cache/tsflannel-rsync/bin/rsync ] && return
+  command -v micromamba >/dev/null || fail "Install micromamba, which fetches rsync 3.1.3 from conda-forge." || return
+  micromamba create --yes --prefix /var/cache/tsflannel-rsync --override-channels --channel conda-forge rsync=3.1.3 >&2
+}
+
 # Kubernetes and its etcd from conda-forge. The pods run on Debian's containerd.
 need_kubernetes() {
   local folder=/var/cache/tsflannel-kubernetes version=1.34.3

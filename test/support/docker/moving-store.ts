@@ -10,7 +10,7 @@ const TARGETS = ['/named', '/anonymous', '/directory'];
 const DB = 'shop-db-1';
 
 /** All kinds of entries, with unusual owners, modes, times and names. */
-const FILL = `
+export const FILL = `
   mkdir -p 'a b/empty' "$(printf '%0150d' 7)"
   head -c 3000000 /dev/urandom >large; echo w >linked; ln linked same; touch zeros; truncate -s 20M sparse; echo end >>sparse
   echo x >"$(printf 'latin\\374')"; echo y >ü; echo z >"$(printf '%0150d/%0150d' 7 8)"; mkfifo pipe
