@@ -105,7 +105,7 @@ test("the Compose guide's application runs, and its nginx survives a new address
   timeout: 400_000,
 }, async () => {
   const inProject = (on: string, line: string): Promise<string> => host(on).shell(`cd visits; ${line}`);
-  const typed = commands('compose.md', 'tsflannel spread');
+  const typed = commands('compose.md', 'Waiting for backend');
   expect([...typed, ...commands('compose.md', '--undo')]).toEqual(
     expect.arrayContaining([...samples('compose.md')]),
   );

@@ -186,7 +186,7 @@ describe('the guides in sequence', () => {
     await follow('proxies.md', 'network update');
     await save('host-c', 'traefik.yaml', codeBlock('proxies.md', 'name: traefik'));
     await addToCompose(codeBlock('proxies.md', 'traefik.enable'));
-    await follow('proxies.md', 'up --wait api');
+    await follow('proxies.md', 'traefik.yaml up');
     addCheck('Traefik', 'host-c', commandLine('proxies.md', 'curl'), '"visit"');
   });
 
@@ -199,7 +199,7 @@ describe('the guides in sequence', () => {
     const configuration = [
       'global: { scrape_interval: 2s }\n',
       codeBlock('proxies.md', 'job_name: shop').replace(/^( +)filters:/m, '$1refresh_interval: 2s\n$&'),
-      codeBlock('monitoring.md', 'job_name: tsflannel').replace(/^.*scrape_configs:\n/s, ''),
+      codeBlock('monitoring.md', 'rule_files').replace(/^.*scrape_configs:\n/s, ''),
     ];
     await save('host-c', 'prometheus.yml', configuration.join(''));
     await save('host-c', 'monitoring.yaml', codeBlock('proxies.md', 'name: monitoring'));
@@ -215,7 +215,7 @@ describe('the guides in sequence', () => {
   step('access: a container and a host back up the database, and an SSH tunnel reaches it', async () => {
     await follow('access.md', 'postgres:17 pg_dump');
     await follow('access.md', 'pg_restore');
-    await follow('access.md', '--host-access');
+    await follow('access.md', 'change-me pg_dump');
     const backUp = (words: string): string =>
       `rm -f shop.dump; ${commandLine('access.md', words)}; head -c 5 shop.dump`;
     addCheck('backup by a container', 'host-b', backUp('postgres:17 pg_dump'), 'PGDMP');
@@ -308,7 +308,7 @@ describe('the guides in sequence', () => {
     await shell('host-a', `${/tsflannel network update .*/.exec(suggestion)}`);
     await listen(neighbour);
     expect(await unlistedReaches(neighbour.address, PORT)).toBe(true);
-    await shell('host-a', forShop('--egress internet\n'));
+    await shell('host-a', forShop('web --egress internet\n'));
     checks.set('the LAN is closed', async () =>
       expect(await unlistedReaches(neighbour.address, PORT)).toBe(false),
     );
@@ -318,7 +318,8 @@ describe('the guides in sequence', () => {
     const game = 'busybox nc -ll -p 25565 -e busybox echo welcome';
     await importImage(root('host-b'), 'itzg/minecraft-server', [], game.split(' '));
     const renamed = (text: string): string => text.replaceAll('vps', 'host-a').replaceAll('nas', 'host-b');
-    for (const { host, line } of commands('ports.md', 'port add')) await shell(renamed(host), renamed(line));
+    for (const { host, line } of commands('ports.md', 'port add 25565'))
+      await shell(renamed(host), renamed(line));
     await expectSamples('ports.md', renamed);
     checks.set('forwarded port', async () =>
       expect(await neighbour.run('busybox nc -w 5 10.0.0.11 25565'.split(' '))).toBe('welcome\n'),

@@ -88,7 +88,10 @@ describe('HTTPS through a rented server', { timeout: 400_000 }, () => {
   }
 
   /** Waits until a visitor gets the page with a valid certificate, and the application sees that visitor's address. */
-  async function expectServed(from: Host = laptop, line: string = commandLine(GUIDE, 'curl')): Promise<void> {
+  async function expectServed(
+    from: Host = laptop,
+    line: string = commandLine(GUIDE, 'curl -fsS https'),
+  ): Promise<void> {
     onTestFailed(async () => {
       for (const root of [server, home]) process.stderr.write(await root.shell(`${COMPOSE_TRAEFIK} logs`));
     });
@@ -210,7 +213,7 @@ describe('HTTPS through a rented server', { timeout: 400_000 }, () => {
   });
 
   test('the certificate survives a new container and a reboot of the server', async () => {
-    const line = `${commandLine(GUIDE, 'curl')} --write-out '%{certs}'`;
+    const line = `${commandLine(GUIDE, 'curl -fsS https')} --write-out '%{certs}'`;
     const before = await browse(laptop, line);
     expect(before).toContain('BEGIN CERTIFICATE');
     await server.shell(`${COMPOSE_TRAEFIK} down; ${COMPOSE_TRAEFIK} up -d`);

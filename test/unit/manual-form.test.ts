@@ -1,9 +1,9 @@
 /** The form in which the manual prints commands, and how the tests read it. */
-import { readdirSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { blocksIn, commandsIn, proceduresIn } from '../support/manual/blocks.ts';
-import { readPage } from '../support/manual/manual.ts';
+import { codeBlock, commands, readPage } from '../support/manual/manual.ts';
 import { repository } from '../support/repository.ts';
 
 const PAGES = readdirSync(join(repository, 'docs'), { recursive: true, encoding: 'utf8' })
@@ -87,3 +87,31 @@ function hostsNamedBy(lead: string): string | undefined {
   const names = /.*\bon (.+):$/i.exec(lead)?.[1]?.split(/, | and /);
   return names?.map((name) => name.split(' ').at(-1)?.toLowerCase()).join(' ');
 }
+
+test('words that are in several blocks select none of them', () => {
+  expect(() => codeBlock('ports.md', 'port add')).toThrow('several code blocks');
+  expect(() => commands('ports.md', 'port add')).toThrow('several code blocks');
+});
+
+/** Such as `codeBlock('lan.md', '--ip')`, also with the page in a constant. */
+const LOOKUP =
+  /\b(codeBlock|followPage|commands|commandLine|follow)\(\s*(?:'([^']+\.md)'|(\w+)),\s*'([^'\\]+)'/g;
+
+test('the blocks that the labs look up by their words exist, so that an edit of a page fails here first', () => {
+  const failures = readdirSync(join(repository, 'test'), { recursive: true, encoding: 'utf8' })
+    .filter((file) => file.endsWith('.ts') && !file.startsWith('unit/'))
+    .flatMap((file) => {
+      const source = readFileSync(join(repository, 'test', file), 'utf8');
+      return [...source.matchAll(LOOKUP)].flatMap(([call, name = '', path, constant, words = '']) => {
+        const page = path ?? new RegExp(`const ${constant} = '([^']+\\.md)'`).exec(source)?.[1];
+        const lookUp = ['codeBlock', 'followPage'].includes(name) ? codeBlock : commands;
+        try {
+          if (page !== undefined) lookUp(page, words);
+          return [];
+        } catch (error) {
+          return [`${file}: ${call}): ${error}`];
+        }
+      });
+    });
+  expect(failures).toEqual([]);
+});

@@ -106,7 +106,9 @@ describe('install-over-ssh.sh --init and --join', () => {
       docker network ls --quiet`);
 
   test('creates a cluster of three voters with the output that the manual shows, and leaves no token', async () => {
-    const { code, stdout, stderr } = await script(...argumentsIn('install.md', '--init'));
+    const { code, stdout, stderr } = await script(
+      ...argumentsIn('install.md', '--init you@host-a you@host-b you@host-c'),
+    );
     expect(code, stderr).toBe(0);
     const printed = stdout.replaceAll('welcome', '');
     expectSample(printed, codeBlock('install.md', '==> host-a'));

@@ -15,21 +15,29 @@ export function readPage(page: string): string {
   return readFileSync(join(repository, 'docs/guides', page), 'utf8');
 }
 
-/** The first code block that has these words. */
+/** The code block that has these words. */
 export function codeBlock(page: string, words: string): string {
-  const block = blocksIn(readPage(page)).find(({ code }) => code.includes(words));
-  if (block === undefined) throw new Error(`${page} has no code block with "${words}"`);
-  return block.code;
+  const blocks = blocksIn(readPage(page)).filter(({ code }) => code.includes(words));
+  return onlyMatch(blocks, page, words).code;
 }
 
-/** The commands of the first procedure that has these words in a command or in its output. */
+/** The commands of the procedure that has these words in a command or in its output. */
 export function commands(page: string, words: string): readonly Command[] {
-  const procedure = proceduresIn(readPage(page)).find((blocks) =>
+  const procedures = proceduresIn(readPage(page)).filter((blocks) =>
     blocks.some(({ code }) => code.includes(words)),
   );
-  const found = commandsIn(procedure ?? []);
+  const found = commandsIn(onlyMatch(procedures, page, words));
   if (found.length === 0) throw new Error(`${page} has no block for a host with "${words}"`);
   return found;
+}
+
+/** Returns the one match. With several, moving a section of the page would change what a test runs. */
+function onlyMatch<Match>(matches: readonly Match[], page: string, words: string): Match {
+  const [match] = matches;
+  if (match === undefined) throw new Error(`${page} has no code block with "${words}"`);
+  if (matches.length > 1)
+    throw new Error(`${page} has "${words}" in several code blocks; choose other words`);
+  return match;
 }
 
 /** The commands of all blocks that name a host. */
