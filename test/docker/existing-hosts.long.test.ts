@@ -10,14 +10,14 @@ import { becomes, eventually, until } from '../support/eventually.ts';
 import { difference } from '../support/lab/host-state.ts';
 import { useLab } from '../support/lab/use-lab.ts';
 import { VPN_RANGE } from '../support/lab/vpn-client.ts';
-import { codeBlock, commands, readPage } from '../support/manual/manual.ts';
+import { readPage } from '../support/manual/manual.ts';
+import { dropInLine, initAndJoins } from '../support/manual/readme.ts';
 import { OLDEST_SUPPORTED } from '../support/releases/releases.ts';
 import { buildSite, type ExistingHost, runServer, type Site } from './existing-hosts/hosts.ts';
 import { installRelease, installThisBuild, uninstall } from './existing-hosts/install.ts';
 import { interruptions, recordSite, type SiteRecord } from './existing-hosts/record.ts';
 import { CLOSED, OPENED, unexplained } from './plain-host/differences.ts';
 
-const README = '../../README.md';
 const THIS_BUILD = 'this build';
 const PREAMBLE = 'exec 2>&1; export TSFLANNEL_TIMEOUT=120s';
 /** The time in which the hosts must match a record. One record takes ten seconds. */
@@ -138,12 +138,12 @@ describe.each([THIS_BUILD, OLDEST_SUPPORTED])('hosts that begin with %s', { time
 
   test("the README's commands connect the containers", async () => {
     let token = '';
-    for (const { host, line } of commands(README, 'tsflannel init --peers')) {
+    for (const { host, line } of initAndJoins()) {
       const { root } = site.hosts.find((each) => each.root.host.name === host) as ExistingHost;
       const output = await type(root, line.replace('TOKEN', token));
       token ||= /tsf1\.\S+/.exec(output)?.[0] ?? '';
     }
-    await onEach(({ root }) => type(root, codeBlock(README, '--format dropin --apply')));
+    await onEach(({ root }) => type(root, dropInLine()));
     await onEach(serversRun);
 
     await expectHealthyMembers();

@@ -11,6 +11,7 @@ import { becomes, passes } from '../support/eventually.ts';
 import { byName, type Named } from '../support/lab/cluster.ts';
 import { useLab } from '../support/lab/use-lab.ts';
 import { allCommands, codeBlock, commands } from '../support/manual/manual.ts';
+import { dropInLine, initAndJoins } from '../support/manual/readme.ts';
 import { repository } from '../support/repository.ts';
 
 const GUIDE = 'flannel.md';
@@ -83,12 +84,12 @@ describe('docs/guides/flannel.md', { timeout: 300_000 }, () => {
 
   test("the README's three hosts get the guide's commands", () => {
     const inGuide = commands(GUIDE, '--peers').map(({ line }) => line.replace(' --config net.json', ''));
-    for (const { line } of commands(README, '--peers')) expect(inGuide).toContain(line.replace(/ +#.*/, ''));
-    const dropIn = commands(GUIDE, '--format dropin').map(({ line }) => `${line}\n`);
-    expect(codeBlock(README, '--format dropin')).toBe(dropIn.join(''));
+    for (const { line } of initAndJoins()) expect(inGuide).toContain(line);
+    expect(commands(GUIDE, '--format dropin').map(({ line }) => line)).toEqual([dropInLine()]);
 
     const onPage = allCommands(GUIDE).map(({ host, line }) => ({ host, line }));
-    for (const { host, line } of commands(README, 'box-c')) expect(onPage).toContainEqual({ host, line });
+    const containers = commands(README, 'box-c').filter(({ line }) => line.startsWith('docker '));
+    for (const { host, line } of containers) expect(onPage).toContainEqual({ host, line });
   });
 
   test("init and join write the subnet.env that is shown, and print the guide's next step", async () => {

@@ -14,10 +14,9 @@ import { followAdvice, statusProblems } from '../support/docker/printed-advice.t
 import { becomes, passes } from '../support/eventually.ts';
 import type { L2, Lab } from '../support/lab/lab.ts';
 import { useLab } from '../support/lab/use-lab.ts';
-import { codeBlock, commands } from '../support/manual/manual.ts';
+import { dropInLine, initAndJoins } from '../support/manual/readme.ts';
 import { repository } from '../support/repository.ts';
 
-const README = '../../README.md';
 const DOCKER0_FILE = '/etc/NetworkManager/conf.d/tsflannel-docker0.conf';
 const PREAMBLE = 'exec 2>&1; export TSFLANNEL_TIMEOUT=90s';
 
@@ -90,14 +89,14 @@ describe('NetworkManager and the newest firewalld', { timeout: 600_000 }, () => 
 
   test("the README's commands and their advice connect the containers", async () => {
     let token = '';
-    for (const { host, line } of commands(README, 'tsflannel init --peers')) {
+    for (const { host, line } of initAndJoins()) {
       const root = hosts.get(host) as DebianRoot;
       const output = await root.shell(`${PREAMBLE}\n${line.replace('TOKEN', token)}`);
       token ||= /tsf1\.\S+/.exec(output)?.[0] ?? '';
       await followAdvice(root, output);
     }
     for (const root of hosts.values()) {
-      await root.shell(codeBlock(README, '--format dropin --apply'));
+      await root.shell(dropInLine());
       await startServer(root);
       for (const device of ['docker0', 'flannel.1']) expect(await isManaged(root, device)).toBe(false);
     }

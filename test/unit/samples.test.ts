@@ -1,7 +1,8 @@
 /** The comparison of the manual's samples with real output, and the form in which the labs find those samples. */
 import { expect, test } from 'vitest';
-import { blocksIn, isOutput } from '../support/manual/blocks.ts';
-import { codeBlock, readPage, samples } from '../support/manual/manual.ts';
+import { blocksIn, commandsIn, isOutput } from '../support/manual/blocks.ts';
+import { codeBlock, commandLine, readPage, samples } from '../support/manual/manual.ts';
+import { dropInLine, initAndJoins } from '../support/manual/readme.ts';
 import { expectSample } from '../support/manual/sample.ts';
 
 const SHOWN = 'host-a (4ceace02), 0.8.0\n\n10.5.2.0/24  direct  0.4 ms  1500';
@@ -53,13 +54,26 @@ test('Getting started shows output only directly below a step, where its labs fi
   const page = '../getting-started.md';
   const steps = /^```sh host-[^`]+```(\n\n```text\n[^`]+```)?/gm;
   const otherBlocks = blocksIn(readPage(page).replaceAll(steps, '')).map(({ code }) => code);
-  expect(otherBlocks).toEqual([codeBlock('../../README.md', '--init'), codeBlock(page, '==> host-a')]);
+  const install = commandLine('../../README.md', '--init');
+  expect(otherBlocks).toEqual([`${install}\n`, codeBlock(page, '==> host-a')]);
 });
 
-test.each(['../../README.md', '../getting-started.md', 'install.md'])(
+test.each(['../getting-started.md', 'install.md'])(
   '%s installs with one command before it shows any other way',
   (page) => {
-    const first = blocksIn(readPage(page)).find(({ code }) => !code.includes('demo.sh'));
+    const [first] = blocksIn(readPage(page));
     expect(first?.code).toMatch(/^\.\/deploy\/install-over-ssh\.sh --init( you@host-\w)+\n$/);
   },
 );
+
+test("each of the README's two ways is one block from the installer to a ping, and flannel's is first", () => {
+  const ways = blocksIn(readPage('../../README.md'))
+    .map((block) => commandsIn([block]).map(({ line }) => line))
+    .filter(([first]) => first?.includes('install-over-ssh.sh'));
+  expect(ways.map((lines) => lines.at(-1))).toEqual([
+    'docker exec box-a ping -c1 box-c',
+    'docker exec web ping -c1 db',
+  ]);
+  expect(dropInLine()).toBe(commandLine('flannel.md', '--format dropin'));
+  expect(initAndJoins().map(({ host }) => host)).toEqual(['host-a', 'host-b', 'host-c']);
+});

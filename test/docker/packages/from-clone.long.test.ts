@@ -14,7 +14,7 @@ import { SSH, startDocker, useSshLogin } from '../../support/docker/ssh-release.
 import { becomes, passes } from '../../support/eventually.ts';
 import type { Host } from '../../support/lab/lab.ts';
 import { useLab } from '../../support/lab/use-lab.ts';
-import { codeBlock, commandLine } from '../../support/manual/manual.ts';
+import { commandLine } from '../../support/manual/manual.ts';
 
 const README = '../../README.md';
 const TIMEOUT_MS = 1_200_000;
@@ -53,7 +53,7 @@ describe('deploy/install-over-ssh.sh in a fresh clone', { timeout: TIMEOUT_MS },
 
   /** Types the README's command, with the lab's options for ssh. */
   function install(PATH: string): Promise<RunResult> {
-    const [script = '', ...words] = codeBlock(README, '--init').trim().replaceAll('you@', '').split(' ');
+    const [script = '', ...words] = commandLine(README, '--init').replaceAll('you@', '').split(' ');
     return laptop.tryRun([script, ...sshOptions, ...words], { ...options, env: { ...options.env, PATH } });
   }
 
