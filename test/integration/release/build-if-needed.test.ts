@@ -88,6 +88,7 @@ test('builds once for the same sources, and says how long that takes', async () 
   put('notes.txt', 'not a source');
   expect(await install()).toMatchObject({ ...installed('first'), stderr: '' });
   expect(calls()).toEqual(['built with v24.0.0']);
+  expect(readFileSync(join(clone, 'out/1.2.3/.sources'), 'utf8')).toMatch(/^quick$/m);
 });
 
 test('a whole release serves a quick build, but a quick release does not serve a whole build', async () => {
@@ -166,7 +167,7 @@ test.each([
   change();
   putDocker();
   expect(await install()).toMatchObject(installed('first'));
-  expect(calls()[0]).toContain('my clone:/clone node:24 /clone/deploy/release-in-container.sh');
+  expect(calls()[0]).toContain('my clone:/clone node:24 /clone/deploy/release-in-container.sh --quick');
 });
 
 test('names both ways to build if the machine has neither, or its Docker does not respond', async () => {
