@@ -3,7 +3,7 @@
 # when it is complete. Without dpkg-deb it has no Debian packages. With RELEASE_IMAGE, it has Kubernetes manifests
 # and a compose.yaml for that image. Its file .sources tells build-if-needed.sh what it was built from.
 #
-# With --quick it builds only what install-over-ssh.sh needs: no Debian packages, and archives that are 6 % larger.
+# With --quick it builds only what install-over-ssh.sh needs: no Debian packages, and archives that are 8 % larger.
 set -eu
 case $* in
   '') is_quick='' ;;
