@@ -37,8 +37,8 @@ import { findNeighbour, requestsOf } from './requests.ts';
 
 /** How long to wait for ARP or NDP replies. A host on the same L2 needs a fraction of this time. */
 const ANSWER_MS = 20;
-/** Matches the names that Docker and the CNI plugins give to the host's end of a container's veth. */
-const CONTAINER_VETH = /^veth[\da-f]{7,8}$/;
+/** Matches the name that Docker gives to the host's end of a container's veth. Those of CNI have eight digits. */
+const DOCKER_VETH = /^veth[\da-f]{7}$/;
 
 export class NetlinkKernel implements Kernel, AsyncDisposable {
   readonly #handle = new NetlinkHandle();
@@ -335,8 +335,8 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
       }
       case 'address': {
         const iface = this.#nameOf(event.index) ?? this.#announcedNames.get(event.index) ?? null;
-        // Each container's veth gets such an address, on which nothing depends.
-        return event.isLinkLocal && CONTAINER_VETH.test(iface ?? '') ? [] : [{ kind: 'address', iface }];
+        // Nothing depends on these addresses. A pod's event stays, because a CNI bridge's rules depend on its ports.
+        return event.isLinkLocal && DOCKER_VETH.test(iface ?? '') ? [] : [{ kind: 'address', iface }];
       }
       case 'fdb-set': {
         const iface = this.#nameOf(event.entry.index);

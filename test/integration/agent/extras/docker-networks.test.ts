@@ -1,4 +1,4 @@
-/** What `status` says about a named network after Docker has moved to its nftables backend. */
+/** How the agent follows Docker's networks and its firewall backend. */
 import { expect, test } from 'vitest';
 import { becomes } from '../../../support/eventually.ts';
 import { testCluster } from '../../../support/in-process/test-cluster.ts';
@@ -26,4 +26,21 @@ test("a network from before the move is an error only until Docker's options pas
 `;
   await vps.system.exec(['nft', '-f', '-'], table);
   await becomes('the problems', codes, []);
+});
+
+test("the firewall's input changes with Docker's networks, but not with a container on one network", async () => {
+  const { vps } = await testCluster(['vps']);
+  const { dataPlane } = vps.agent.network;
+  const engine = async () => {
+    await dataPlane.flush();
+    return dataPlane.firewallConfig?.engine;
+  };
+  vps.docker.createNetwork('back', '172.20.0.0/16');
+  await becomes('the networks', async () => (await engine())?.networks.map(({ name }) => name).sort(), [
+    'back',
+    'bridge',
+  ]);
+  const before = await engine();
+  await vps.runContainer('web', { networks: ['back'] });
+  expect(await engine()).toBe(before);
 });
