@@ -80,6 +80,7 @@ export interface Reading {
 }
 
 interface MainVariant extends Variant {
+  /** Built at each use, because most variants are never needed. */
   readonly table: Table;
 }
 
@@ -162,10 +163,13 @@ export function planFamily(
 
   // Docker may still have the subnet from an earlier cluster, which the ingress filter does not cover.
   const earlier = host.filtered?.filter(({ subnet }) => !containerSubnets(family).includes(subnet)) ?? [];
-  const withTable = (variant: Variant): MainVariant => {
-    const table = mainTable(variant.config, partOf(variant.config, f), tableNeeds);
-    return { ...variant, table: { ...table, chains: [...table.chains, ...subnetFilterChains(earlier)] } };
-  };
+  const withTable = (variant: Variant): MainVariant => ({
+    ...variant,
+    get table() {
+      const table = mainTable(variant.config, partOf(variant.config, f), tableNeeds);
+      return { ...table, chains: [...table.chains, ...subnetFilterChains(earlier)] };
+    },
+  });
   const [whole, ...reduced] = variantsOf(config);
 
   return {

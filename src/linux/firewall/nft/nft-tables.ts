@@ -42,6 +42,9 @@ const CHECK_MS = 5 * 60_000;
  */
 const DELETIONS_MAX = 1_024;
 
+/** Tables that stand in for refused ones. A function is called only then, and must return the same tables each time. */
+export type Fallback = readonly Table[] | (() => readonly Table[]);
+
 /** A feature's handle for writing the tables of one name. Its failures affect no other claim. */
 export interface TableClaim {
   /**
@@ -49,7 +52,7 @@ export interface TableClaim {
    * long as nft or the kernel refuses them, the first of `fallbacks` that is accepted stands in. Never rejects: see `error`.
    * The outcome covers all writes since the previous call, also the repairs in the background.
    */
-  set(tables: readonly Table[], ...fallbacks: readonly (readonly Table[])[]): Promise<Outcome>;
+  set(tables: readonly Table[], ...fallbacks: readonly Fallback[]): Promise<Outcome>;
   /**
    * The index of the argument of `set` that is in the kernel: 0 for `tables`, 1 for the first fallback. Null if none
    * was accepted: the kernel then keeps the earlier tables.
@@ -73,7 +76,7 @@ interface Claim {
   readonly families: readonly TableFamily[];
   readonly writer: TableWriter;
   /** The wanted tables, then their fallbacks. Empty until the feature has said what it wants. */
-  choices: readonly (readonly Table[])[];
+  choices: readonly [] | readonly [readonly Table[], ...Fallback[]];
   outcome: Outcome;
   choice: number | null;
   error: unknown;
@@ -122,7 +125,7 @@ export class NftTables {
     families: readonly [TableFamily, ...TableFamily[]] = TABLE_FAMILIES,
     onWrite?: () => void,
   ): TableClaim {
-    const state = { choices: [], choice: null, error: null, failures: 0, retryAtMs: 0 };
+    const state = { choices: [] as const, choice: null, error: null, failures: 0, retryAtMs: 0 };
     const writer = new TableWriter({
       name,
       families,
@@ -145,7 +148,8 @@ export class NftTables {
     this.#claims = [...this.#claims.filter((other) => !isReplaced(other)), claim];
     const set = async (...choices: Claim['choices']): Promise<Outcome> => {
       await this.#enqueue(() => {
-        if (claim.error !== null && !isDeepStrictEqual(choices, claim.choices)) claim.retryAtMs = 0;
+        if (claim.error !== null && !isDeepStrictEqual(choices.map(tablesOf), claim.choices.map(tablesOf)))
+          claim.retryAtMs = 0;
         claim.choices = choices;
         return this.#sync(claim);
       });
@@ -291,7 +295,7 @@ export class NftTables {
     let error: unknown = null;
     for (const [choice, tables] of [...claim.choices.entries()].slice(first)) {
       try {
-        await claim.writer.write(tables);
+        await claim.writer.write(tablesOf(tables));
         return { choice, error };
       } catch (failure) {
         error ??= failure;
@@ -301,4 +305,8 @@ export class NftTables {
     }
     return { choice: null, error };
   }
+}
+
+function tablesOf(choice: Fallback): readonly Table[] {
+  return typeof choice === 'function' ? choice() : choice;
 }

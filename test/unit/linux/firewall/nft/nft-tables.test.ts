@@ -130,6 +130,17 @@ describe('a table that nft refuses', () => {
     expect(host.nft).toContain('10.5.0.0/16');
   });
 
+  test('has its fallback built only once that is needed', async () => {
+    const build = vi.fn(() => [FALLBACK]);
+    isRefused = false;
+    await claim.set([WANTED], build);
+    expect(build).not.toHaveBeenCalled();
+    isRefused = true;
+    host.nft = null;
+    await claim.set([WANTED], build);
+    expect(claim.choice).toBe(1);
+  });
+
   test('is tried again after growing pauses, however often it is set', async () => {
     for (let second = 0; second < 100; second++) {
       expect(await claim.set([WANTED], [FALLBACK])).toBe(second === 0 ? 'updated' : 'unchanged');
