@@ -56,6 +56,7 @@ const TSFLANNEL = `#!/bin/sh
 [ "$1" = status ] || [ "$1" = members ] || echo "$*" >>calls
 if [ -e "fails-$1-$2" ]; then cat "fails-$1-$2" >&2; exit 1; fi
 if [ "$1" = join ] && [ -e public ] && [ ! -e ../setting ]; then
+  case $* in *--json*) echo '{"error": {"code": "unencrypted-public-path"}}'; exit 6 ;; esac
   echo 'Encrypt, or run "tsflannel config set AllowUnencrypted=true" there instead.' >&2; exit 6
 fi
 case "$1 $2" in
