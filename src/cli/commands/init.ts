@@ -90,7 +90,7 @@ const NETWORK_OPTIONS: Readonly<Record<keyof NetworkOptions, OptionSpec<string>>
   encryption: textOption(
     'encryption',
     'none|wireguard|sites',
-    'encrypt all traffic, or only traffic between sites (default wireguard on public addresses, else none)',
+    'encrypt all traffic, or only traffic between sites (default none, but wireguard on public addresses)',
   ),
   wireguardPort: textOption('wireguard-port', 'PORT', 'UDP port to open for encryption (default 51820)'),
   allowedSources: textOption('allowed-sources', 'CIDR,...', 'external hosts that may connect to containers'),
