@@ -157,6 +157,8 @@ export const hostView = openObject({
   port: optional(tcpPort),
   /** The listening sockets of the container at the examined address and port; left out if they are unknown. */
   listeners: optional(listeners),
+  /** Set if the examined address has changed hands, and is still closed to the host that asks. */
+  isClosed: optional(boolean),
   /** Which interface of the host has the address `seenAt` of the query. */
   seenOn: optional(oneOf('uplink', 'other-interface', 'none')),
   /**

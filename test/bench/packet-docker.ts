@@ -147,12 +147,15 @@ export class DockerHost implements AsyncDisposable {
     const options = { ...first, ...(second && { second }), bridge: network.device, mtu: MTU };
     const container = await lab.container(this.#nameOf(network, 0), this.host, options);
     if (network.device !== DOCKER0) await this.#restore(4, EMBEDDED_DNS_RULES, container);
-    await this.fill(network, 1);
+    // The agent finds a container's bridge port by its process, and only then checks that port.
+    const program = container.start(['sh', '-c', 'echo started; exec sleep infinity']);
+    await program.line(/started/);
+    await this.fill(network, 1, program.pid);
     return container;
   }
 
-  /** Starts containers without namespaces until the network has `count`. */
-  async fill(network: Network, count: number): Promise<void> {
+  /** Starts containers until the network has `count`. Without a `pid` they have no namespace. */
+  async fill(network: Network, count: number, pid?: number): Promise<void> {
     const running = this.engine.containers.filter(({ networks }) => networks.includes(network.id)).length;
     const indexes = Array.from({ length: count }, (_, index) => index).slice(running);
     if (indexes.length === 0) return;
@@ -164,7 +167,7 @@ export class DockerHost implements AsyncDisposable {
     const started = indexes.map((index) => {
       const name = this.#nameOf(network, index);
       const address = addressOf(network.gateways[0] ?? '', index);
-      return { Id: name, Names: [`/${name}`], networks: [network.id], address };
+      return { Id: name, Names: [`/${name}`], networks: [network.id], address, ...(pid && { pid }) };
     });
     this.engine.containers = [...this.engine.containers, ...started];
     this.engine.emit({ Type: 'container', Action: 'start' });

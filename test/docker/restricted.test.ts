@@ -96,7 +96,7 @@ describe.each(engines)('a restricted network on Docker $version', (engine) => {
   }
 
   test('without the options there are no further tables, and status says that a label has no effect', async () => {
-    expect(await host('a').shell('nft list tables')).not.toMatch(/policy|restricted/);
+    expect(await host('a').shell('nft list tables')).not.toMatch(/ip tsflannel-policy|restricted/);
     await host('a').agent.reports('allow-from-bypassed', /db-a .* web, which has no policy/);
   });
 
@@ -411,7 +411,7 @@ describe.each(engines)('a restricted network on Docker $version', (engine) => {
     await update('--policy open --egress all');
     await holds(matrix([...peers.values()]).map((trial) => ({ ...trial, passes: true })));
     await passes('the tables are gone', async () =>
-      expect(await host('a').shell('nft list tables')).not.toMatch(/policy|restricted/),
+      expect(await host('a').shell('nft list tables')).not.toMatch(/ip tsflannel-policy|restricted/),
     );
     await becomes(
       'proxy_arp_pvlan',

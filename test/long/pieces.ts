@@ -431,6 +431,15 @@ export const PIECES: readonly Piece[] = [
     needs: ['need_lab'],
   },
   {
+    name: 'address-reuse',
+    description:
+      'containers swap addresses while agents run, are stopped, or are rolled back, with two Docker versions',
+    longOnly: {
+      'docker/address-reuse': ['unit/services/policy/reuse/holds', 'integration/services/policy/reuse'],
+    },
+    needs: ['need_lab', 'need_docker'],
+  },
+  {
     name: 'maintenance',
     description:
       'no request reaches the wrong application during 110 faults on hosts with systemd and Docker',

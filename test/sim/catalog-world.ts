@@ -150,7 +150,7 @@ class SimulatedAgent {
   learnerPeers: readonly ReplicaId[] = [];
   readonly #world: World;
   readonly #host: SimulatedHost;
-  readonly #lists: ListExchange;
+  readonly lists: ListExchange;
   readonly #announcers: readonly Announcer[];
   readonly #listeners: (() => void)[] = [];
   readonly #sessions = new Map<SimulatedAgent, AbortController>();
@@ -165,13 +165,13 @@ class SimulatedAgent {
     const nodeId = node(host.id);
     const replica = () => this as unknown as Replica;
     const onError = (error: unknown) => void (error instanceof TsflannelError || world.errors.push(error));
-    this.#lists = new ListExchange({
+    this.lists = new ListExchange({
       nodeId,
       confirmationStore: host.confirmationStore,
       onChange: () => this.keeper.refresh(),
       onError,
     });
-    const exchangesLists = (other: typeof nodeId) => this.#lists.exchangesWith(other);
+    const exchangesLists = (other: typeof nodeId) => this.lists.exchangesWith(other);
     this.#announcers = [NAME_ANNOUNCEMENT, LABEL_ANNOUNCEMENT, IDENTITY_ANNOUNCEMENT].map(
       (announcement) => new Announcer({ nodeId, replica, announcement, exchangesLists, onError }),
     );
@@ -179,7 +179,7 @@ class SimulatedAgent {
       system: { root: '/', networkInterfaces: () => ({}) },
       nodeId,
       replica,
-      lists: this.#lists,
+      lists: this.lists,
       engine: Object(host.engine),
       dataPlane: {
         snapshot: view(this.state, nodeId),
@@ -195,7 +195,7 @@ class SimulatedAgent {
       },
       onError,
     });
-    this.#lists.attach(replica());
+    this.lists.attach(replica());
   }
 
   get state(): ClusterState {
@@ -281,7 +281,7 @@ class SimulatedAgent {
   }
 
   async close(): Promise<void> {
-    await this.#lists.close();
+    await this.lists.close();
     for (const part of [this.keeper, ...this.#announcers]) await part[Symbol.asyncDispose]();
   }
 
@@ -299,7 +299,7 @@ class SimulatedAgent {
 
   #announce(): void {
     const { catalog } = this.keeper;
-    if (catalog.own !== null) this.#lists.publish(catalog.own);
+    if (catalog.own !== null) this.lists.publish(catalog.own);
     for (const announcer of this.#announcers) announcer.update(catalog);
   }
 

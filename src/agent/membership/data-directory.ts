@@ -61,6 +61,8 @@ export function dataFiles(dataDir: string) {
     appliedCommands: join(dataDir, APPLIED_COMMANDS_FILE),
     /** The connections that policies have denied on this host. */
     denials: join(dataDir, 'denials.json'),
+    /** The owners of this host's container addresses, and the hosts that may know an earlier owner. */
+    addresses: join(dataDir, 'addresses.json'),
     /** The bridges of Compose projects with limited egress, and the connections that `--egress` has denied. */
     egress: join(dataDir, 'egress.json'),
     /** The restricted networks of this host. It outlasts the membership, as their containers may. */
@@ -146,6 +148,7 @@ export async function forgetMembership(dataDir: string): Promise<void> {
     files.clock,
     files.appliedCommands,
     files.denials,
+    files.addresses,
     files.egress,
     files.setup,
   ])

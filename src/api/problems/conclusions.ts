@@ -98,6 +98,12 @@ export const CAUSES = {
       `${ip} on ${host} is reachable, but refuses connections to TCP port ${port}.`,
       `Check that the service is running, and listens on port ${port} on all addresses, not only on localhost. Use the container's port, not the published one.`,
     ),
+  addressClosed: (host: string, ip: string, client: string): Conclusion =>
+    cause(
+      'address-closed',
+      `${ip} on ${host} has changed hands, and refuses new connections from ${client} until that host has confirmed the change and its DNS caches have expired.`,
+      `That normally takes three seconds. If it lasts, ${client} does not receive the container list of ${host}; "tsflannel status" on both hosts gives the reason.`,
+    ),
   portFiltered: (host: string, ip: string, port: number): Conclusion =>
     cause(
       'port-filtered',
@@ -113,6 +119,12 @@ export const NO_VIEW = {
   old: 'its agent is too old for this request',
   busy: 'its agent has received too many requests',
 } as const;
+
+/** Adds a possible cause to the conclusion about a port, if the agent of its host has not responded. */
+export function consideringClosedAddress(conclusion: Conclusion, host: string): Conclusion {
+  const text = `If the container has started while the agent of ${host} was stopped or unreachable, its address may be closed until that agent responds.`;
+  return { ...conclusion, text: `${conclusion.text} ${text}` };
+}
 
 /** The cases in which the evidence does not prove a cause. */
 export const INCONCLUSIVE = {

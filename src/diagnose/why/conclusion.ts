@@ -7,6 +7,7 @@
 import { brokenBridgeCause } from '../../api/problems/bridge-fault.ts';
 import {
   CAUSES,
+  consideringClosedAddress,
   INCONCLUSIVE,
   NO_VIEW,
   type Place,
@@ -92,6 +93,9 @@ function concludeRemote(
 
   const local = senderFault(facts, here);
   if (local !== null) return local;
+  // The probes do not show a closed address: pings pass, and so may the host's own connection.
+  if (view?.isClosed)
+    return view.presence === 'absent' ? CAUSES.noContainer(remote, ip) : CAUSES.addressClosed(peer, ip, host);
   const isPingOfHost = port === undefined && view?.presence === 'host';
   const verified = isPingOfHost && !isReached ? verifiedByAgents(facts, peer) : null;
   if (verified !== null) return verified;
@@ -107,9 +111,15 @@ function concludeRemote(
   if (fault !== null) return fault;
   if (cutOff !== null) return INCONCLUSIVE.noPath(peer, there?.kind ?? 'silent');
   // A rule that rejects connections looks like a closed port, so an unclear rule is mentioned first.
-  if (port?.state === 'closed') return inconclusive ?? CAUSES.portClosed(peer, ip, port.number);
-  if (view === null)
-    return INCONCLUSIVE.noView(peer, ip, there === null || there.kind === 'view' ? 'silent' : there.kind);
+  const refusal =
+    port?.state === 'closed' ? (inconclusive ?? CAUSES.portClosed(peer, ip, port.number)) : null;
+  if (view === null) {
+    const reason = there === null || there.kind === 'view' ? 'silent' : there.kind;
+    const conclusion = refusal ?? INCONCLUSIVE.noView(peer, ip, reason);
+    const mayBeClosed = hasReply && (reason === 'silent' || reason === 'apart');
+    return mayBeClosed ? consideringClosedAddress(conclusion, peer) : conclusion;
+  }
+  if (refusal !== null) return refusal;
   if (port !== undefined && hasReply) return inconclusive ?? CAUSES.portFiltered(peer, ip, port.number);
   return (
     containerFault(facts, remote, view) ??

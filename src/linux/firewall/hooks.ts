@@ -108,6 +108,8 @@ export const FORWARD = stages('ip', 'forward', {
   transitForgeries: { priority: -11 },
   isolation: { priority: -10, sets: [MARKS.sameNetwork] },
   ingressFilter: { priority: -10 },
+  // After the main table has tagged the requests.
+  heldAddresses: { priority: -9 },
   // 0: Docker, iptables and the host's firewall.
   routingFilter: { priority: 10 },
 });
@@ -174,6 +176,7 @@ export const BRIDGE_FORWARD = stages('bridge', 'forward', {
 
 export const BRIDGE_POSTROUTING = stages('bridge', 'postrouting', {
   receivers: { priority: -200, reads: [MARKS.sameNetwork] },
+  owners: { priority: -199 },
 });
 
 export const ARP_INPUT = stages('arp', 'input', {

@@ -34,10 +34,13 @@ import {
 import { policyTables } from './policy-table.ts';
 import { type Binding, portTables } from './port-table.ts';
 import { beyondLimit, policyProblems } from './problems.ts';
+import type { ReuseGuard } from './reuse/reuse-guard.ts';
 
 export interface EnforcerOptions {
   readonly tables: Pick<NftTables, 'claim' | 'deleteElements'>;
   readonly system: Pick<System, 'findBridgePorts' | 'broadcastArp' | 'readExpiringElements'>;
+  /** Supplies the owners' ports, which go into the same `bridge` table. */
+  readonly guard: Pick<ReuseGuard, 'ports' | 'error' | 'flush'>;
   readonly denialFile: string;
   readonly log: Log;
 }
@@ -58,6 +61,7 @@ const cachedPolicyTables = cached(policyTables);
 export class Enforcer implements Feature {
   readonly denials: DenialKeeper;
   readonly #system: EnforcerOptions['system'];
+  readonly #guard: EnforcerOptions['guard'];
   readonly #log: Log;
   readonly #tables: FrameTables;
   readonly #writer: Worker;
@@ -70,8 +74,11 @@ export class Enforcer implements Feature {
   /** The catalog from which the bindings were read. */
   #boundFor: Catalog | null = null;
   #havePortsChanged = false;
+  /** Set while the database is damaged and no policy is known. The owners' ports must still follow the containers. */
+  #hasOnlyPorts = false;
 
-  constructor({ tables, system, denialFile, log }: EnforcerOptions) {
+  constructor({ tables, system, guard, denialFile, log }: EnforcerOptions) {
+    this.#guard = guard;
     this.#system = system;
     this.#log = log;
     // One transaction for both families, so that an address never has one container's port and another's permissions.
@@ -93,8 +100,13 @@ export class Enforcer implements Feature {
   /** Why the kernel lacks the rules for one of these networks or its containers; null if it has them all. */
   failureOn(networkIds: readonly string[]): Problem | null {
     if (this.#obstacle !== null) return problem('policy-outdated', { cause: this.#obstacle });
-    // Report nft's error even if no network has a policy: the tables of the last policy are then still in the kernel.
-    const error = this.#tables.claim.error ?? (this.#networks?.length ? this.#writer.error : null);
+    const { claim } = this.#tables;
+    // Without any policy, nft's error counts only if the tables of the last one may still be in the kernel.
+    const error = this.#networks?.length
+      ? (claim.error ?? this.#writer.error)
+      : claim.choice === null
+        ? claim.error
+        : null;
     if (error !== null) return problem('policy-not-applied', { reason: messageOf(error) });
     const unbound = this.#bindings.unbound.filter(({ networkId }) => networkIds.includes(networkId));
     const containers = unbound.map(({ name }) => name);
@@ -105,7 +117,11 @@ export class Enforcer implements Feature {
   get problems(): readonly Problem[] {
     const failure = this.failureOn(this.#catalog?.settings.policedNetworks ?? []);
     const warnings = this.#catalog === null ? [] : policyProblems(this.#catalog);
-    return failure === null ? warnings : [failure, ...warnings];
+    if (failure !== null) return [failure, ...warnings];
+    const error = this.#tables.claim.error ?? this.#guard.error;
+    return error === null
+      ? warnings
+      : [problem('addresses-unguarded', { reason: messageOf(error) }), ...warnings];
   }
 
   update(catalog: Catalog): void {
@@ -113,12 +129,19 @@ export class Enforcer implements Feature {
     if (!catalog.isCaughtUp) return;
     const networks = policyNetworks(catalog);
     this.#obstacle = networks.length === 0 ? null : obstacleIn(catalog);
+    this.#hasOnlyPorts = networks.length === 0 && !catalog.knowsCluster;
+    if (this.#hasOnlyPorts) this.#writer.wake();
     if (this.#obstacle !== null || !catalog.knowsCluster) return;
     const mayHaveNewPorts = networks.length > 0 && catalog.local !== this.#catalog?.local;
     this.#catalog = catalog;
     if (!mayHaveNewPorts && isDeepStrictEqual(networks, this.#networks)) return;
     this.#networks = networks;
-    if (awaitsConfirmation(catalog)) this.#writer.wake(CONFIRMATION_MS);
+    this.writeSoon();
+  }
+
+  /** Writes the tables at once, or when a new container's confirmations are due. */
+  writeSoon(): void {
+    if (this.#catalog !== null && awaitsConfirmation(this.#catalog)) this.#writer.wake(CONFIRMATION_MS);
     else void this.#writer.finish();
   }
 
@@ -140,9 +163,12 @@ export class Enforcer implements Feature {
   }
 
   async #write(): Promise<void> {
+    if (this.#guard.ports === null) await this.#guard.flush();
     const catalog = this.#catalog;
     const networks = this.#networks;
-    if (catalog === null || networks === null) return;
+    if (catalog === null || networks === null) return await this.#writeOnlyPorts();
+    // Leave the previous agent's ports in place until the containers are known, unless a policy has to be lifted.
+    if (this.#guard.ports === null && networks.length === 0 && !(await this.#hasPolicyRules())) return;
     const knownPorts = new Set(this.#bindings.bound.map(({ port }) => port));
     const hasNewSettings = catalog.settings !== this.#boundFor?.settings;
     if (hasNewSettings || this.#havePortsChanged || catalog.local !== this.#boundFor?.local) {
@@ -162,7 +188,7 @@ export class Enforcer implements Feature {
     if (hasNewSettings) await this.denials.collect(allPolicyNetworks(catalog));
     const packetTables = this.#packetTables(catalog);
     await this.#tables.set(
-      (match) => [...packetTables, ...portTables(networks, bound, match)],
+      (match) => [...packetTables, ...portTables(networks, bound, match, this.#guard.ports ?? undefined)],
       NOTHING_PERMITTED,
     );
     this.#relearnMacs(
@@ -170,6 +196,16 @@ export class Enforcer implements Feature {
       bound.filter(({ port }) => !knownPorts.has(port)),
     );
     if (!hasNewSettings) await this.denials.collect(allPolicyNetworks(catalog));
+  }
+
+  async #writeOnlyPorts(): Promise<void> {
+    const { ports } = this.#guard;
+    if (!this.#hasOnlyPorts || ports === null || (await this.#hasPolicyRules())) return;
+    await this.#tables.set((match) => portTables([], [], match, ports), NOTHING_PERMITTED);
+  }
+
+  async #hasPolicyRules(): Promise<boolean> {
+    return (await this.#tables.claim.inspect()).state !== 'missing';
   }
 
   /**

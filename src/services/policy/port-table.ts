@@ -3,7 +3,7 @@
  *
  * With `enforce`, it binds each address to the port and the MAC of its container, so that neither a neighbour
  * nor the address's next owner has that container's permissions. With `audit`, neighbours are still bridged,
- * and it records their traffic.
+ * and it records their traffic. On all networks, it also keeps requests from an address's next owner (reuse/).
  */
 
 import { bridgeOf } from '../../cluster/state/networks/named-network.ts';
@@ -25,6 +25,7 @@ import {
 import { anyOf, expiringSet, growingSet, hashSet, intervalSet } from '../../linux/firewall/nft/nft-text.ts';
 import type { NetworkWithSlice } from '../catalog/container-networks.ts';
 import { ATTEMPT_RECORD } from './attempt-record.ts';
+import { type OwnerPorts, ownerPortRules } from './reuse/reuse-tables.ts';
 
 export interface Binding {
   /**
@@ -46,12 +47,15 @@ export function portTables(
   networks: Networks,
   bindings: readonly Binding[],
   match: FrameMatch,
+  owners: OwnerPorts = new Map(),
 ): readonly Table[] {
   const enforced = networks.filter(isEnforced);
   const audited = networks.filter((network) => !isEnforced(network));
   const parts = [
     ...(enforced.length > 0 ? [bindingRules(enforced, bindings, match)] : []),
     ...(audited.length > 0 ? [auditRules(audited, match)] : []),
+    // Beside a policy this part stays even if it is empty, because a change of hooks would lose the audit's records.
+    ...(networks.length > 0 || owners.size > 0 ? [ownerPortRules(owners)] : []),
   ];
   if (parts.length === 0) return [];
   return [

@@ -4,7 +4,7 @@
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Random } from '../../../raft/sim/random.ts';
-import { nowMs, type Request } from './records.ts';
+import { nowMs } from './records.ts';
 import type { Server } from './server.ts';
 import { connected, type Site } from './site.ts';
 import { GRACE_MS } from './verdict.ts';
@@ -44,13 +44,11 @@ export class Fault {
   async reboot(how: 'shutdown' | 'power cut'): Promise<void> {
     const victim = this.#victim;
     await victim.swapAtNextStart();
-    await this.#cuttingOff([victim], async () => {
-      if (how === 'shutdown') await victim.step('shut down', () => victim.root.shutDown());
-      await victim.cutPower();
-      await this.#swap(this.#other);
-      await delay(this.#pick([0, 3_000]));
-      await victim.boot();
-    });
+    if (how === 'shutdown') await victim.step('shut down', () => victim.root.shutDown());
+    await victim.cutPower();
+    await this.#swap(this.#other);
+    await delay(this.#pick([0, 3_000]));
+    await victim.boot();
   }
 
   /** All hosts lose power. One voter stays off until the two others have found each other. */
@@ -66,10 +64,10 @@ export class Fault {
     await last.boot();
   }
 
-  /** Packets travel, but no lists. Only an enforced network promises anything then, so only its containers swap. */
+  /** Packets travel, but no lists. */
   closeAgentPort(): Promise<void> {
     return this.#victim.withClosedAgentPort(async () => {
-      await Promise.all(this.#site.servers.map((server) => server.swapTenants()));
+      await this.#swap(...this.#site.servers);
       await delay(EXPOSURE_MS + this.#pick(OUTAGES_MS));
     });
   }
@@ -77,18 +75,18 @@ export class Fault {
   async restartAgent(): Promise<void> {
     const afterMs = this.#random.integer(0, 1_500);
     const end = this.#pick(['restart', 'kill --kill-who=main --signal=KILL']);
-    await Promise.all([this.#swapBoth(), delay(afterMs).then(() => this.#replaceAgent(end))]);
+    await Promise.all([this.#swapBoth(), delay(afterMs).then(() => this.#victim.replaceAgent(end))]);
   }
 
   /** The next agent starts with an outdated log. */
   stopAgent(): Promise<void> {
-    return this.#replaceAgent('stop', () => this.#swapAndExpose());
+    return this.#victim.replaceAgent('stop', () => this.#swapAndExpose());
   }
 
   fillDisk(): Promise<void> {
     return this.#withFullDisk(this.#victim, async () => {
       await this.#swapBoth();
-      if (this.#random.chance(0.5)) await this.#replaceAgent('restart');
+      if (this.#random.chance(0.5)) await this.#victim.replaceAgent('restart');
       await this.#swap(this.#pick(this.#site.servers));
       await delay(EXPOSURE_MS);
     });
@@ -106,13 +104,11 @@ export class Fault {
   }
 
   /** Two hosts lose each other, and both still reach the third. */
-  partitionPair(): Promise<void> {
+  async partitionPair(): Promise<void> {
     const pair = [this.#victim, this.#other];
-    return this.#cuttingOff(pair, async () => {
-      for (const server of pair) await server.setPort('isolated');
-      await this.#swapAndExpose();
-      for (const server of pair) await server.setPort('connected');
-    });
+    for (const server of pair) await server.setPort('isolated');
+    await this.#swapAndExpose();
+    for (const server of pair) await server.setPort('connected');
   }
 
   /** One voter is cut off. Of three, a second loses its disk, so that two hosts are left to find each other. */
@@ -130,40 +126,10 @@ export class Fault {
     });
   }
 
-  /** Without an agent, nobody announces a host's containers or updates its service addresses and proxies. */
-  #replaceAgent(end: string, meanwhile?: Action): Promise<void> {
-    const victim = this.#victim;
-    const needsAgent = ({ host, lookup, responder }: Request): boolean =>
-      host === victim.name ? lookup !== 'dns' : responder?.host === victim.name;
-    const replace = (): Promise<void> => victim.replaceAgent(end, meanwhile);
-    return this.#site.history.exempting('agent stopped', needsAgent, () =>
-      this.#cuttingOff([victim], replace),
-    );
-  }
-
-  /** While a service has no other replica, its address leads to the last known ones of unreachable hosts. */
-  #disconnected(server: Server, meanwhile: Action): Promise<void> {
-    const mayBeLastResort = ({ host, lookup, responder }: Request): boolean =>
-      lookup === 'service' && (host === server.name) !== (responder?.host === server.name);
-    const disconnect = async (): Promise<void> => {
-      await server.setPort('disconnected');
-      await meanwhile();
-      await server.setPort('connected');
-    };
-    return this.#site.history.exempting('last known replica', mayBeLastResort, () =>
-      this.#cuttingOff([server], disconnect),
-    );
-  }
-
-  /** If an outage affects the only voter, the two learners get no lists until they have noticed it. */
-  async #cuttingOff(affected: readonly Server[], outage: Action): Promise<void> {
-    const { voters, history } = this.#site;
-    const isLearner = (host: string | undefined): boolean => voters.every(({ name }) => name !== host);
-    const isBetweenLearners = ({ host, responder }: Request): boolean =>
-      host !== responder?.host && isLearner(host) && isLearner(responder?.host);
-    if (voters.every((voter) => affected.includes(voter)))
-      await history.exempting('only voter lost', isBetweenLearners, outage, VOTER_LOSS_MS);
-    else await outage();
+  async #disconnected(server: Server, meanwhile: Action): Promise<void> {
+    await server.setPort('disconnected');
+    await meanwhile();
+    await server.setPort('connected');
   }
 
   async #withFullDisk(server: Server, meanwhile: Action): Promise<void> {

@@ -3,20 +3,9 @@ import { closeSync, fstatSync, mkdirSync, openSync, readSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Attempt, type Instance, nowMs, type Request } from './records.ts';
 
-/** Once agents are connected again, they have this long to learn each other's containers. */
-const EXCHANGE_MS = 2_000;
-
 export interface Step {
   readonly atMs: number;
   readonly text: string;
-}
-
-/** A period in which docs/reference/limits.md allows some requests to use an outdated address. */
-export interface Exemption {
-  readonly cause: string;
-  readonly startMs: number;
-  endMs: number;
-  readonly covers: (request: Request) => boolean;
 }
 
 /** A file to which containers append lines of JSON. */
@@ -44,7 +33,6 @@ export class History {
   /** The containers have it as /records. */
   readonly directory: string;
   readonly steps: Step[] = [];
-  readonly exemptions: Exemption[] = [];
   readonly #instances: RecordFile<Instance>;
   readonly #requests: RecordFile<Request>;
   readonly #attempts: RecordFile<Attempt>;
@@ -74,19 +62,5 @@ export class History {
 
   note(text: string): void {
     this.steps.push({ atMs: nowMs(), text });
-  }
-
-  /** Exempts the requests that `covers` selects, while `outage` runs and for two seconds more, up to `msMax`. */
-  async exempting(
-    cause: string,
-    covers: Exemption['covers'],
-    outage: () => Promise<unknown>,
-    msMax: number = Number.POSITIVE_INFINITY,
-  ): Promise<void> {
-    const startMs = nowMs();
-    const exemption = { cause, startMs, endMs: startMs + msMax, covers };
-    this.exemptions.push(exemption);
-    await outage();
-    exemption.endMs = Math.min(exemption.endMs, nowMs() + EXCHANGE_MS);
   }
 }

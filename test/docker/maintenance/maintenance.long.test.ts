@@ -1,7 +1,7 @@
 /**
  * Two applications share a network and a port on three hosts with systemd and Docker, and clients never pause.
- * Whatever fails meanwhile, no request that starts three seconds after an address has changed hands may reach
- * the wrong application. On a second, enforced network, no connection may ever cross into another project.
+ * Whatever fails meanwhile, no request from another host may reach the wrong application, nor one from the same host that
+ * starts three seconds after an address has changed hands. On a second, enforced network, no connection may ever cross into another project.
  * docs/internals/testing.md describes the variables and the table.
  */
 import { afterAll, describe, expect, test } from 'vitest';
@@ -10,9 +10,9 @@ import { useLab } from '../../support/lab/use-lab.ts';
 import { SEED } from '../../support/seed.ts';
 import { FAULTS, Fault } from './faults.ts';
 import { nowMs } from './records.ts';
-import { causeTable, HEADING, type Outcome, row, table, timeline } from './report.ts';
+import { HEADING, type Outcome, row, table, timeline } from './report.ts';
 import { createSite, recovered, type Site } from './site.ts';
-import { exemptionOf, handoversOf, isLeak, stalenessMs, verdictOf } from './verdict.ts';
+import { handoversOf, isLeak, stalenessMs, verdictOf } from './verdict.ts';
 
 /** For each of the two clusters. */
 const COUNT = Number(process.env['TSFLANNEL_TEST_FAULTS'] ?? 55);
@@ -39,8 +39,7 @@ function evaluate({ history }: Site, kind: string, startMs: number, earlier: rea
   const handovers = handoversOf(history.instances());
   const requests = recorded.map((request) => ({
     ...request,
-    verdict: verdictOf(request, handovers, history.exemptions),
-    exemption: exemptionOf(request, history.exemptions),
+    verdict: verdictOf(request, handovers),
   }));
   const misled = requests.filter(({ verdict }) => verdict === 'early' || verdict === 'wrong');
   return {
@@ -79,7 +78,7 @@ describe.each([
     expect(hasWrongResponse(setup)).toBe(false);
   });
 
-  afterAll(() => print(`\n${table(outcomes)}\n\n${causeTable(outcomes)}`));
+  afterAll(() => print(`\n${table(outcomes)}`));
 
   async function runFault(kind: string, random: Random): Promise<void> {
     const startMs = nowMs();

@@ -1,12 +1,11 @@
 /** The text that a run prints: a table of its faults, and the timeline of one that went wrong. Pure. */
 import { groupBy } from '../../../src/lib/collections/group-by.ts';
-import type { Exemption, Step } from './history.ts';
+import type { Step } from './history.ts';
 import type { Attempt, Instance, Request } from './records.ts';
 import { isLeak, type Verdict } from './verdict.ts';
 
 export interface EvaluatedRequest extends Request {
   readonly verdict: Verdict;
-  readonly exemption: Exemption | undefined;
 }
 
 /** What happened from the start of a fault until the cluster had recovered. */
@@ -21,7 +20,7 @@ export interface Outcome {
   readonly stalenessMs: number;
 }
 
-const COUNTED: readonly Verdict[] = ['failed', 'early', 'exempt', 'wrong'];
+const COUNTED: readonly Verdict[] = ['failed', 'early', 'wrong'];
 
 export const HEADING: string = line('', [
   'faults',
@@ -57,19 +56,6 @@ export function row(title: string, outcomes: readonly Outcome[]): string {
 export function table(outcomes: readonly Outcome[]): string {
   const rows = [...groupBy(outcomes, ({ kind }) => kind)].map(([kind, ofKind]) => row(kind, ofKind));
   return [HEADING, ...rows.sort(), row('total', outcomes)].join('\n');
-}
-
-/** All responses of the other application by their cause, and how long into an exemption the last one came. */
-export function causeTable(outcomes: readonly Outcome[]): string {
-  const requests = outcomes.flatMap((outcome) => outcome.requests);
-  const misled = requests.filter(({ verdict }) => verdict !== 'right' && verdict !== 'failed');
-  const byCause = groupBy(misled, ({ exemption, verdict }) => exemption?.cause ?? verdict);
-  const rows = [...byCause].map(([cause, all]) => {
-    const percent = ((100 * all.length) / requests.length).toFixed(2);
-    const delaysMs = all.flatMap(({ startMs, exemption }) => (exemption ? startMs - exemption.startMs : []));
-    return line(cause, [all.length, percent, delaysMs.length === 0 ? '-' : Math.max(...delaysMs)]);
-  });
-  return [line('wrong responses', ['requests', 'percent', 'last ms']), ...rows.sort()].join('\n');
 }
 
 export function timeline(

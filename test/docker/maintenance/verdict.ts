@@ -1,12 +1,11 @@
 /** Decides whether a request reached the wrong application, and whether that breaks a promise. Pure. */
-import type { Exemption } from './history.ts';
 import type { Attempt, Instance, Request } from './records.ts';
 
-/** A request that starts this long after an address has changed hands must not reach the new holder. */
+/** A request from the same host that starts this long after an address has changed hands must not reach the new holder. */
 export const GRACE_MS = 3_000;
 
-/** The other application has responded in the last three: within `GRACE_MS`, under an exemption, or else. */
-export type Verdict = 'right' | 'failed' | 'early' | 'exempt' | 'wrong';
+/** The other application has responded in the last two: to its own host within `GRACE_MS`, or else. */
+export type Verdict = 'right' | 'failed' | 'early' | 'wrong';
 
 /** The instances that got an address from the other application. */
 export function handoversOf(instances: readonly Instance[]): readonly Instance[] {
@@ -28,24 +27,14 @@ export function stalenessMs({ startMs, responder }: Request, handovers: readonly
   return startMs - (handover?.startMs ?? 0);
 }
 
-export function exemptionOf(request: Request, exemptions: readonly Exemption[]): Exemption | undefined {
-  return exemptions.find(
-    ({ startMs, endMs, covers }) => startMs <= request.startMs && request.startMs <= endMs && covers(request),
-  );
-}
-
-/** Whether a connection has crossed into another project. No grace period or exemption excuses that. */
+/** Whether a connection has crossed into another project. No grace period excuses that. */
 export function isLeak({ client, server }: Attempt): boolean {
   return server !== null && server.project !== client.project;
 }
 
-export function verdictOf(
-  request: Request,
-  handovers: readonly Instance[],
-  exemptions: readonly Exemption[],
-): Verdict {
+export function verdictOf(request: Request, handovers: readonly Instance[]): Verdict {
   if (request.responder === null) return 'failed';
   if (request.responder.application === request.application) return 'right';
-  if (exemptionOf(request, exemptions) !== undefined) return 'exempt';
-  return stalenessMs(request, handovers) < GRACE_MS ? 'early' : 'wrong';
+  const isNeighbour = request.host === request.responder.host;
+  return isNeighbour && stalenessMs(request, handovers) < GRACE_MS ? 'early' : 'wrong';
 }

@@ -150,7 +150,13 @@ function createWriter(name: TableName, tables: NftTables): Writer {
     });
   }
   if (name === 'tsflannel-policy')
-    return new Enforcer({ tables, system: LINUX, log, denialFile: join(directory, 'denials') });
+    return new Enforcer({
+      tables,
+      system: LINUX,
+      guard: { ports: new Map(), error: null, flush: async () => undefined },
+      log,
+      denialFile: join(directory, 'denials'),
+    });
   if (name === 'tsflannel-names') {
     const engine = Object({
       runtime: {},

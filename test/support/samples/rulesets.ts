@@ -46,6 +46,7 @@ import { ipv4Tables, ipv6Tables } from '../../../src/services/policy/egress/egre
 import type { PolicyNetwork } from '../../../src/services/policy/policy-networks.ts';
 import { policyTables } from '../../../src/services/policy/policy-table.ts';
 import { portTables } from '../../../src/services/policy/port-table.ts';
+import { closureTables } from '../../../src/services/policy/reuse/reuse-tables.ts';
 import { ENTRY_SAMPLE, transitSample } from './port-rulesets.ts';
 
 const mac = (last: number) => localMac(Uint8Array.of(0, 0, 0, 0, 0, last));
@@ -324,6 +325,27 @@ export const NFT_SAMPLES: Record<TableName, Record<string, readonly Table[]>> = 
   'tsflannel-policy': {
     'policy-exceptions': policyTables([{ ...LISTING, local: [ofShop('api', '10.6.1.2')], remote: [] }]),
     policy: [...policyTables(WITH_POLICY), ...portTables(WITH_POLICY, BINDINGS, 'bridge')],
+    'policy-reuse': [
+      ...closureTables(
+        [
+          {
+            addresses: [toIp('10.5.1.2'), toIp('10.5.1.3')],
+            sources: [toCidr('10.5.2.0/23'), toCidr('192.0.2.12/32')],
+          },
+          { addresses: [toIp('fd05:0:0:1::2')], sources: [toCidr('fd05:0:0:2::/64')] },
+        ],
+        [toIp('10.5.1.2'), toIp('fd05:0:0:1::2')],
+      ),
+      ...portTables(
+        [],
+        [],
+        'bridge',
+        new Map([
+          [toIp('10.5.1.2'), [1]],
+          [toIp('fd05:0:0:1::2'), [1]],
+        ]),
+      ),
+    ],
     'policy-by-address': portTables(WITH_POLICY, BINDINGS, 'address'),
   },
   'tsflannel-names': {

@@ -1,5 +1,6 @@
 import { expect, test, vi } from 'vitest';
 import { toIp } from '../../../src/lib/net/ip.ts';
+import { TableContent } from '../../../src/linux/firewall/nft/table-content.ts';
 import { CT_STATUS, IP_PROTOCOL } from '../../../src/linux/netlink/conntrack/conntrack.ts';
 import { Balancer } from '../../../src/services/addresses/balancer.ts';
 import { isStranded } from '../../../src/services/addresses/destinations.ts';
@@ -14,13 +15,14 @@ test.each([
   async (_, Feature) => {
     const set = vi.fn();
     const tables = {
-      claim: () => ({ set, choice: 0, error: null, inspect: vi.fn() }),
+      claim: () => ({ set, choice: 0, error: null, inspect: async () => new TableContent('') }),
       deleteElements: vi.fn(),
     };
     await using feature = new Feature({
       tables,
       system: Object(),
       halfClose: { raise: async () => undefined, restore: async () => undefined },
+      guard: { ports: new Map(), error: null, flush: async () => undefined },
       denialFile: '/nonexistent/denials.json',
       log: Object(),
     });

@@ -47,8 +47,8 @@ async function ask<T>(answer: Answer, send: (resolver: Resolver) => Promise<T>):
 describe('DNS responses', () => {
   test('are understood by a resolver library', async () => {
     expect(await ask(WEB, (dns) => dns.resolve4('web', { ttl: true }))).toEqual([
-      { address: '10.2.1.2', ttl: 5 },
-      { address: '10.2.2.2', ttl: 5 },
+      { address: '10.2.1.2', ttl: 1 },
+      { address: '10.2.2.2', ttl: 1 },
     ]);
     expect(await ask(WEB, (dns) => dns.resolve6('WEB'))).toEqual(['fd00:2::2']);
     const name = 'web.a.tsflannel.internal';

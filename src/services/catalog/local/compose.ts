@@ -44,6 +44,13 @@ export function composeOf(labels: EngineContainer['labels']): Compose {
   };
 }
 
+/** A container's project, service and number as one key; null if it lacks one of them. */
+export function composePlaceOf(labels: EngineContainer['labels']): string | null {
+  const { project, service } = composeOf(labels);
+  const number = labels[`${COMPOSE}.container-number`];
+  return project && service && number ? [project, service, number].join('/') : null;
+}
+
 export function isOneOff(labels: EngineContainer['labels']): boolean {
   return labels[COMPOSE_ONE_OFF]?.toLowerCase() === 'true' || isInitContainer(labels);
 }

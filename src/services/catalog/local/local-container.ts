@@ -70,6 +70,8 @@ export interface AllowFromFault {
 export interface LocalContainer extends Client {
   readonly id: string;
   readonly name: string;
+  /** Its Compose project, service and number, which its replacement has too; left out if it has none. */
+  readonly composePlace?: string;
   readonly isRunning: boolean;
   /** Set for a stopped container that has never run, or that its restart policy will start again. */
   readonly awaitsStart?: true;

@@ -8,7 +8,7 @@ import type { EngineContainer } from '../../../runtime/containers/containers.ts'
 import { isInitContainer, isTask } from '../../../runtime/containers/init-containers.ts';
 import type { EngineNetwork } from '../../../runtime/engine/engine.ts';
 import type { NetworkWithSlice } from '../container-networks.ts';
-import { type Compose, composeOf, isOneOff } from './compose.ts';
+import { type Compose, composeOf, composePlaceOf, isOneOff } from './compose.ts';
 import { namesOf } from './container-names.ts';
 import { type EndpointKinds, endpointKinds } from './endpoint-kinds.ts';
 import { identityOf } from './identities.ts';
@@ -44,6 +44,7 @@ export function describer(kinds: EndpointKinds): Describer {
 function describe(container: EngineContainer, owner: EngineContainer, kinds: EndpointKinds): LocalContainer {
   const { id, name, labels, details, state } = container;
   const compose = composeOf(labels);
+  const composePlace = composePlaceOf(labels);
   const settings = parseLabels(labels);
   const names = namesOf(withOwnNames(container, owner), compose, kinds);
 
@@ -56,6 +57,7 @@ function describe(container: EngineContainer, owner: EngineContainer, kinds: End
     id,
     name,
     project: compose.project,
+    ...(composePlace !== null && { composePlace }),
     ...(details?.isInPod && owner !== container && { pod: owner.id }),
     ...names,
     ...clientOf(container, owner, kinds),

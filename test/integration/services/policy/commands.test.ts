@@ -56,7 +56,11 @@ describe('a network with a policy and confined projects', () => {
   test('the tables go with the options', async () => {
     const { a, b } = hosts;
     await a.text('network update web --policy open --egress all --yes');
-    const restricting = () => b.nftables.tables().filter(({ name }) => /policy|egress|restricted/.test(name));
+    const restricting = () =>
+      b.nftables
+        .tables()
+        .filter(({ family, name }) => /ip tsflannel-policy|egress|restricted/.test(`${family} ${name}`));
     await becomes('the tables of restrictions', restricting, []);
+    expect(b.nftables.text(POLICY, 'bridge')).not.toContain('tsf-senders');
   });
 });

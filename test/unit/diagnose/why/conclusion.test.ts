@@ -91,6 +91,16 @@ const faults: readonly (readonly [fault: string, code: string, facts: WhyObserva
     onOther({ out: { ...towards, ruling: drops } }),
   ],
   ['a refused connection', 'port-closed', { ...good, port: { number: 80, state: 'closed' } }],
+  [
+    'a closed address that replies to pings',
+    'address-closed',
+    { ...onOther({ isClosed: true }), ping: good.ping },
+  ],
+  [
+    'a closed address without a container',
+    'nobody-there',
+    { ...onOther({ isClosed: true, presence: 'absent' }), port: { number: 80, state: 'closed' } },
+  ],
   ['a port that does not respond', 'port-filtered', { ...good, port: { number: 80, state: 'filtered' } }],
   [
     'a connection that a rule rejects',

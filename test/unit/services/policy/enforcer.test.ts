@@ -4,14 +4,16 @@ import { join } from 'node:path';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { bridgeOf } from '../../../../src/cluster/state/networks/named-network.ts';
 import { HostError } from '../../../../src/lib/errors.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
 import { NftTables } from '../../../../src/linux/firewall/nft/nft-tables.ts';
 import type { Catalog } from '../../../../src/services/catalog/catalog.ts';
 import { ATTEMPTS_MAX, POLICY_TABLE } from '../../../../src/services/policy/attempt-record.ts';
 import { Enforcer, type EnforcerOptions } from '../../../../src/services/policy/enforcer.ts';
+import type { OwnerPorts } from '../../../../src/services/policy/reuse/reuse-tables.ts';
 import { becomes } from '../../../support/eventually.ts';
 import { recordingLog } from '../../../support/fakes/fake-agent.ts';
 import { FakeNftables } from '../../../support/in-process/fake-nftables.ts';
-import { catalogOf, SHOP } from '../../../support/samples/shop.ts';
+import { catalogOf, SHOP, shopCluster } from '../../../support/samples/shop.ts';
 import { temporaryDirectory } from '../../../support/temporary-directory.ts';
 import { catalogWith, member, remote, restrictedCluster, withUnconfirmed } from './samples.ts';
 
@@ -31,10 +33,11 @@ function start(nftables = new FakeNftables(), denialFile = join(temporaryDirecto
   };
   const { log, events } = recordingLog();
   const tables = new NftTables(async (argv, input) => nftables.run(argv, input), nftables);
-  const enforcer = new Enforcer({ tables, system, denialFile, log });
+  const guard = { ports: new Map() as OwnerPorts | null, error: null, flush: async () => undefined };
+  const enforcer = new Enforcer({ tables, system, guard, denialFile, log });
   onTestFinished(() => enforcer[Symbol.asyncDispose]());
   return {
-    ...{ enforcer, nftables, system, denialFile },
+    ...{ enforcer, nftables, system, denialFile, guard },
     logged: () => events.map(({ event }) => event),
     boundPorts: () => nftables.items(POLICY_TABLE, 'tsf-receivers', 'bridge'),
     async follow(catalog: Catalog): Promise<boolean> {
@@ -303,5 +306,31 @@ describe('denials', () => {
     });
     await follow(catalogWith([db]));
     expect([logged().at(0), boundPorts()]).toEqual(['denials-not-saved', ['102 . 10.6.1.2']]);
+  });
+});
+
+describe("without any policy, the owners' ports", () => {
+  const boundTo = (port: number): OwnerPorts => new Map([[toIp('10.5.1.2'), [port]]]);
+  const items = (nftables: FakeNftables) => nftables.items(POLICY_TABLE, 'tsf-owners-ip', 'bridge');
+  const catalog = catalogOf(shopCluster().log.state, []);
+
+  test('of the last agent stay until the containers are known', async () => {
+    const first = start();
+    first.guard.ports = boundTo(7);
+    await first.follow(catalog);
+    const { follow, guard, nftables } = start(first.nftables);
+    guard.ports = null;
+    await follow(catalog);
+    expect(items(nftables)).toEqual(['7 . 10.5.1.2']);
+    guard.ports = new Map();
+    await follow(catalog);
+    expect(nftables.tables()).toEqual([]);
+  });
+
+  test('follow the containers while the database is damaged', async () => {
+    const { follow, guard, nftables } = start();
+    guard.ports = boundTo(8);
+    await follow({ ...catalog, knowsCluster: false });
+    expect(items(nftables)).toEqual(['8 . 10.5.1.2']);
   });
 });

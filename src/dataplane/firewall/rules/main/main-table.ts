@@ -52,6 +52,7 @@ import { type GatewayFilter, type GatewayNeeds, gatewayFilter, NO_GATEWAY_FILTER
 import { crossing } from './ingress-filter.ts';
 import { LOCAL_BRIDGES_CHAIN, localBridgesChain } from './local-bridges.ts';
 import { clamping, sourceLookups } from './peer-sets.ts';
+import { type RequestTagging, requestTagging } from './request-tag.ts';
 import {
   type Context,
   containerBridge,
@@ -120,6 +121,7 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
   const gateway = filters.gateway ? gatewayFilter(context, filters.gateway) : NO_GATEWAY_FILTER;
   const usesLocalBridges =
     filters.filterSubnet || (gateway !== NO_GATEWAY_FILTER && filters.gateway !== 'open');
+  const tagging = requestTagging(context);
 
   const chains = [
     ...bridged.chains,
@@ -132,7 +134,7 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
     ...(usesLocalBridges ? [localBridgesChain(config.localBridges)] : []),
     ...ingress.chains,
     ...gateway.chains,
-    ...forwardChains(context, ingress, gateway, bridged),
+    ...forwardChains(context, ingress, gateway, bridged, tagging),
     ...tunnelNatChain(family),
     config.flannelRules ? encryptedSourcesChain(context) : postroutingChain(context, bridged),
     ...(needs.lacksIptablesNat ? flannelNatChain(context) : []),
@@ -140,7 +142,7 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
   ];
   return {
     family: ip,
-    sets: [...sets, ...bridged.sets, ...ingress.sets, ...gateway.sets],
+    sets: [...sets, ...bridged.sets, ...tagging.sets, ...ingress.sets, ...gateway.sets],
     chains,
     rechecks: [...ingress.rechecks, ...tunnelRechecks(family)],
   };
@@ -290,20 +292,26 @@ function probeRules({ config, family, ip, f, uplinks }: Context, needs: TableNee
   );
 }
 
-/** The one base chain for forwarded packets, and the chain that it sends SYNs to. None if there is nothing to do. */
+/** The one base chain for forwarded packets, and the chains that it sends requests to. None if there is nothing to do. */
 function forwardChains(
   context: Context,
   ingress: IngressFilter,
   gateway: GatewayFilter,
   bridged: Exemption,
+  tagging: RequestTagging,
 ): readonly Chain[] {
   const clamps = clamping(context.config.clamps, context.f).rules;
-  const first = [...bridged.routed, ...(clamps.length > 0 ? ['tcp flags syn / syn,rst jump tsf-clamp'] : [])];
+  const first = [
+    ...bridged.routed,
+    ...(clamps.length > 0 ? ['tcp flags syn / syn,rst jump tsf-clamp'] : []),
+    ...tagging.jumps,
+  ];
   // The gateway filter alone is not worth a base chain that every packet passes.
   if (first.length === 0 && ingress.rules.length === 0) return [];
 
   return [
     ...(clamps.length > 0 ? [regularChain('tsf-clamp', clamps)] : []),
+    ...tagging.chains,
     baseChain('tsf-forward', FORWARD.ingressFilter, [...first, ...gateway.forward, ...ingress.rules]),
   ];
 }

@@ -1,0 +1,198 @@
+/**
+ * Keeps requests that are meant for one container from the next owner of its address, on all networks. It follows the
+ * owners, writes the table of held addresses, and finds the owners' bridge ports. The enforcer writes those into its
+ * `bridge` table. All rules stay when the agent stops.
+ */
+import type { ListExchange } from '../../../cluster/lists/list-exchange.ts';
+import type { Receipt } from '../../../cluster/lists/receipts.ts';
+import type { NodeId } from '../../../cluster/state/members/node-id.ts';
+import { unlessBug } from '../../../lib/async/supervisor.ts';
+import { Worker } from '../../../lib/async/worker.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
+import { reuse } from '../../../lib/collections/immutable.ts';
+import { messageOf } from '../../../lib/errors.ts';
+import type { Log } from '../../../lib/logging/log.ts';
+import type { Ip } from '../../../lib/net/ip.ts';
+import type { NftTables, TableClaim } from '../../../linux/firewall/nft/nft-tables.ts';
+import type { System } from '../../../linux/system.ts';
+import type { Catalog } from '../../catalog/catalog.ts';
+import type { LocalContainer } from '../../catalog/local/local-container.ts';
+import { POLICY_TABLE } from '../attempt-record.ts';
+import { Holds } from './holds.ts';
+import type { HoldStore } from './holds-file.ts';
+import { announcedAddresses, type Owners, ownerOf } from './owners.ts';
+import { closureTables, type OwnerPorts } from './reuse-tables.ts';
+import { closuresOf, type Leases } from './sources.ts';
+
+export interface ReuseGuardOptions {
+  readonly tables: Pick<NftTables, 'claim'>;
+  readonly system: Pick<System, 'findBridgePorts'>;
+  readonly lists: Pick<ListExchange, 'ownVersion' | 'receiptOf' | 'awaitReceipts'>;
+  readonly leases: () => Leases | null;
+  readonly store: HoldStore;
+  /** The owners that the Raft log has at the start. */
+  readonly logged: Owners;
+  /** Called when `ports` has changed. */
+  readonly onPorts: () => void;
+  readonly log: Pick<Log, 'warn'>;
+}
+
+/** The shortest and the longest pause between two checks for missing confirmations. */
+const CHECK_MS_MIN = 50;
+const CHECK_MS_MAX = 1_000;
+/** How long the kernel's events for a new bridge port are collected. */
+const PORTS_MS = 100;
+/** How long changes are collected before they are saved. */
+const SAVE_MS = 500;
+const NO_LEASES: Leases = { peers: [] };
+
+export class ReuseGuard implements AsyncDisposable {
+  /** The ports of the present owners; null before they have been read. The table of held addresses is never older. */
+  ports: OwnerPorts | null = null;
+  readonly #options: ReuseGuardOptions;
+  readonly #claim: TableClaim;
+  readonly #holds: Holds;
+  readonly #writer: Worker;
+  readonly #saver: Worker;
+  #catalog: Catalog | null = null;
+  #containers: ReadonlyMap<Ip, LocalContainer> | null = null;
+  /** The containers whose ports were last read; null if the ports must be read again. */
+  #portsOf: ReadonlyMap<Ip, LocalContainer> | null = null;
+  /** The process by which each address's ports were found. */
+  #pids: ReadonlyMap<Ip, number> = new Map();
+  #changedAtMs = performance.now();
+
+  constructor(options: ReuseGuardOptions) {
+    const { tables, store, logged, log } = options;
+    const onError = unlessBug((error) => log.warn('addresses-unguarded', messageOf(error)));
+    this.#options = options;
+    this.#claim = tables.claim(POLICY_TABLE, ['inet']);
+    this.#holds = new Holds(store.saved, logged);
+    this.#writer = new Worker({ run: () => this.#write(), onError });
+    this.#saver = new Worker({
+      run: () => store.save(this.#holds.saved),
+      retryMs: 10_000,
+      onError: (error) => log.warn('addresses-not-saved', messageOf(error)),
+    });
+  }
+
+  /** Why the kernel's rules are outdated; null if they are current. */
+  get error(): unknown {
+    return this.#claim.error ?? this.#writer.error;
+  }
+
+  /** The hosts that a local address is closed to. */
+  closedTo(address: Ip): readonly NodeId[] {
+    return this.#holds.closedTo(address);
+  }
+
+  /** Call it for each catalog, after the catalog's own list has been published, so that no short-lived owner is missed. */
+  update(catalog: Catalog): void {
+    const { local, settings } = catalog;
+    const before = this.#catalog;
+    this.#catalog = catalog;
+    if (local === null || (local === before?.local && settings === before.settings)) {
+      if (before === null) this.#writer.wake();
+      return;
+    }
+    const containers = announcedAddresses(local, settings, this.#holds.owners);
+    const owners = new Map([...containers].map(([address, container]) => [address, ownerOf(container)]));
+    this.#changedAtMs = performance.now();
+    this.#holds.follow(
+      owners,
+      this.#options.lists.ownVersion.sequence,
+      this.#otherHosts(),
+      this.#changedAtMs,
+    );
+    this.#containers = containers;
+    void this.#writer.finish();
+  }
+
+  /** Follows a change of the leases or of the received lists, which may bring a confirmation. */
+  followHosts(): void {
+    if (!this.#holds.isEmpty) this.#writer.wake(CHECK_MS_MIN);
+  }
+
+  /** Follows a change of the interfaces. `docker network connect` can replace a port, and change nothing else. */
+  followLinks(): void {
+    if (!this.#containers?.size) return;
+    this.#portsOf = null;
+    this.#writer.wake(PORTS_MS);
+  }
+
+  flush(): Promise<void> {
+    return this.#writer.finish();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#writer.close();
+    await this.#saver.finish();
+    await this.#saver.close();
+  }
+
+  async #write(): Promise<void> {
+    const containers = this.#containers;
+    const nowMs = performance.now();
+    this.#advance(nowMs);
+    const closures = closuresOf(this.#holds.closedGroups(), this.#options.leases() ?? NO_LEASES);
+    // Close an address first, and only then bind it to its next owner.
+    await this.#claim.set(closureTables(closures, this.#holds.closedToRepeats(nowMs)));
+    this.#saver.wake(SAVE_MS);
+    if (containers === null || containers === this.#portsOf) return;
+
+    this.#portsOf = containers;
+    const ports = await this.#readPorts(containers).catch((error: unknown) => {
+      this.#portsOf = null;
+      throw error;
+    });
+    if (reuse(this.ports, ports) === this.ports) return;
+    this.ports = ports;
+    this.#options.onPorts();
+  }
+
+  /** The other members. While the database is damaged, the leases name them. */
+  #otherHosts(): readonly NodeId[] {
+    const catalog = this.#catalog;
+    const hosts = catalog?.knowsCluster
+      ? catalog.hosts.filter(({ isOwn }) => !isOwn)
+      : (this.#options.leases()?.peers ?? []);
+    return hosts.map(({ nodeId }) => nodeId);
+  }
+
+  /** Takes in the hosts' confirmations, and plans the next run. */
+  #advance(nowMs: number): void {
+    const { lists } = this.#options;
+    const hosts = this.#holds.isEmpty ? [] : this.#otherHosts();
+    const receipts = new Map<NodeId, Receipt>(hosts.map((host) => [host, lists.receiptOf(host)]));
+    this.#holds.advance((host) => receipts.get(host) ?? null, nowMs);
+    // A host whose list does not arrive here confirms nothing until `followHosts` is called.
+    const awaits = (address: Ip): boolean =>
+      this.#holds.unconfirmedBy(address).some((host) => receipts.get(host)?.hasList);
+    const awaited = new Set(this.#holds.closedGroups().flatMap(({ addresses }) => addresses.filter(awaits)));
+    const inUse = this.#catalog?.local?.flatMap(({ addresses }) => addresses) ?? [];
+    lists.awaitReceipts(inUse.some((address) => awaited.has(address)));
+    const pauseMs = Math.min(Math.max((nowMs - this.#changedAtMs) / 2, CHECK_MS_MIN), CHECK_MS_MAX);
+    if (awaited.size > 0) this.#writer.wake(pauseMs);
+    this.#writer.wake(this.#holds.nextChangeMs(nowMs) - nowMs);
+  }
+
+  /** Finds each owner's ports by its process. An owner whose ports were never found stays unguarded. */
+  async #readPorts(containers: ReadonlyMap<Ip, LocalContainer>): Promise<OwnerPorts> {
+    const pids = [...new Set([...containers.values()].map(({ pid }) => pid))].filter((pid) => pid > 0);
+    const found = pids.length === 0 ? [] : await this.#options.system.findBridgePorts('', pids);
+    const byPid = groupBy(found, ({ pid }) => pid);
+    const ports = new Map<Ip, readonly number[]>();
+    const foundBy = new Map<Ip, number>();
+    for (const [address, { pid }] of containers) {
+      const earlierPid = this.#pids.get(address);
+      // Keep the ports of a container that has ended unreported, or whose inspection has failed.
+      const earlier = pid === 0 || pid === earlierPid ? this.ports?.get(address) : undefined;
+      const indexes = byPid.get(pid)?.map(({ index }) => index) ?? earlier;
+      if (indexes === undefined) continue;
+      ports.set(address, indexes);
+      foundBy.set(address, pid || (earlierPid ?? 0));
+    }
+    this.#pids = foundBy;
+    return ports;
+  }
+}
