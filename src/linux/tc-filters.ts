@@ -26,15 +26,15 @@ const HANDLE = { onForeignQdisc: 6473, onOwnQdisc: 6474 };
 export async function setFilters(
   netlink: NetlinkHandle,
   index: number,
-  programs: Readonly<Record<Side, { readonly fd: number }>>,
+  programs: Readonly<Partial<Record<Side, { readonly fd: number }>>>,
   hasClsact: boolean,
 ): Promise<void> {
   const present = hasClsact ? await listFilters(netlink, index) : [];
   if (present.some((filter) => filter.priority === PRIORITY && !isOurs(filter)))
     throw new KernelError('EEXIST', 'add a tc filter', `another filter has the priority ${PRIORITY}`);
   const handle = present.find(isOurs)?.handle ?? (hasClsact ? HANDLE.onForeignQdisc : HANDLE.onOwnQdisc);
-  const filters = SIDES.map((side) =>
-    setFilter(index, side, { priority: PRIORITY, handle }, NAME, programs[side].fd),
+  const filters = SIDES.flatMap((side) =>
+    programs[side] ? setFilter(index, side, { priority: PRIORITY, handle }, NAME, programs[side].fd) : [],
   );
   // Add the qdisc in a request of its own. If another program has just added an `ingress` qdisc, this step fails, and
   // the filters are not attached to that qdisc.
@@ -42,6 +42,17 @@ export async function setFilters(
   const errors = await netlink.change(filters);
   if (errors.size > 0 && !hasClsact) await netlink.change([deleteClsact(index)]);
   throwFirst(errors);
+}
+
+/** Whether tsflannel has a filter on this side of an interface. Rejects with a KernelError. */
+export async function hasFilter(netlink: NetlinkHandle, index: number, side: Side): Promise<boolean> {
+  return (await netlink.list(filtersOf(index, side))).some(isOurs);
+}
+
+/** Whether an interface has filters, and all are tsflannel's. Rejects with a KernelError. */
+export async function hasOnlyOwnFilters(netlink: NetlinkHandle, index: number): Promise<boolean> {
+  const present = await listFilters(netlink, index);
+  return present.length > 0 && present.every(isOurs);
 }
 
 /** Removes the filters of an interface, and the qdisc if it was added for them and no other filter uses it. */

@@ -12,8 +12,8 @@ import { QDISCS } from '../../linux/netlink/devices/traffic-control.ts';
 import { NetlinkHandle } from '../../linux/netlink/handle.ts';
 import { type ForwardingChange, watchForwarding } from '../../linux/netlink/routing/forwarding-events.ts';
 import type { NetlinkSocket } from '../../linux/netlink/socket.ts';
-import { BpfError, interfacePrograms } from '../../linux/syscalls/ebpf.ts';
-import { removeFilters, SIDES, setFilters } from '../../linux/tc-filters.ts';
+import { BpfError, hasForeignPrograms, hasTcx, interfacePrograms } from '../../linux/syscalls/ebpf.ts';
+import { hasOnlyOwnFilters, removeFilters, SIDES, setFilters } from '../../linux/tc-filters.ts';
 import type { EntryPrograms, FlowCache } from './flow-cache.ts';
 import {
   type ChosenInterface,
@@ -44,7 +44,7 @@ export class Attachments implements AsyncDisposable {
   readonly #attached = new Map<number, Attachment>();
   /** The interfaces whose qdiscs, filters or tcx programs another program has changed since the last sync. */
   readonly #changed = new Set<number>();
-  /** For each bridge, whether it had tcx programs at the last sync. */
+  /** For each bridge, whether it had foreign tcx programs at the last sync. */
   readonly #bridges = new Map<number, boolean>();
   /** For each interface that needs a `clsact` qdisc, when it may get one. */
   #clsactAtMs: ReadonlyMap<number, number> = new Map();
@@ -140,11 +140,11 @@ export class Attachments implements AsyncDisposable {
     this.#bridges.clear();
     for (const { index, name } of links)
       if (wanted.bridges.includes(name)) this.#bridges.set(index, hasPrograms(index));
-    return chooseInterfaces(wanted, {
-      links,
-      qdiscs,
-      hasPrograms: (index) => this.#bridges.get(index) === true,
-    });
+    const filtered = new Set([...this.#bridges].flatMap(([index, hasAny]) => (hasAny ? index : [])));
+    for (const { index, kind } of qdiscs)
+      if (kind === 'clsact' && this.#bridges.has(index) && !(await hasOnlyOwnFilters(this.#netlink, index)))
+        filtered.add(index);
+    return chooseInterfaces(wanted, { links, qdiscs, filtered });
   }
 
   /** Leaves out the interfaces that must still wait for their `clsact` qdisc, and plans a sync for them. */
@@ -218,10 +218,6 @@ function canStay(
   return links === null ? now.hasClsact : !now.hasClsact && !hasChanged;
 }
 
-function hasTcx(index: number): boolean {
-  return interfacePrograms(index, 'ingress') !== null;
-}
-
 function hasPrograms(index: number): boolean {
-  return SIDES.some((side) => (interfacePrograms(index, side)?.length ?? 0) > 0);
+  return SIDES.some((side) => hasForeignPrograms(index, side));
 }

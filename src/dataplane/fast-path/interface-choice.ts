@@ -14,8 +14,8 @@ const PLAIN_QDISCS: ReadonlySet<string> = new Set(
 export interface HostInterfaces {
   readonly links: readonly Link[];
   readonly qdiscs: readonly Qdisc[];
-  /** Whether an interface has tcx programs. */
-  readonly hasPrograms: (index: number) => boolean;
+  /** The indexes of the bridges that have foreign tc filters or tcx programs. */
+  readonly filtered: ReadonlySet<number>;
 }
 
 /** The names of the interfaces to other hosts, and of the containers' bridges. */
@@ -40,7 +40,7 @@ export interface SkippedInterface {
 
 export function chooseInterfaces(
   { uplinks, bridges }: WantedInterfaces,
-  { links, qdiscs, hasPrograms }: HostInterfaces,
+  { links, qdiscs, filtered }: HostInterfaces,
 ): { readonly chosen: readonly ChosenInterface[]; readonly skipped: readonly SkippedInterface[] } {
   const shapers = new Map(
     qdiscs.flatMap(({ index, kind }) => (PLAIN_QDISCS.has(kind) ? [] : [[index, kind]])),
@@ -69,8 +69,7 @@ export function chooseInterfaces(
   for (const bridge of links) {
     if (!bridges.includes(bridge.name) || uplinks.includes(bridge.name)) continue;
     // Skip a bridge with tc filters: packets on the fast path bypass the bridge, so the filters would miss them.
-    const hasFilters = withClsact.has(bridge.index) || hasPrograms(bridge.index);
-    if (!isUsable(bridge, hasFilters ? 'has tc filters' : null)) continue;
+    if (!isUsable(bridge, filtered.has(bridge.index) ? 'has tc filters' : null)) continue;
     for (const port of links)
       if (port.master === bridge.index && port.kind === 'veth') choose(port, 'container', bridge.index);
   }

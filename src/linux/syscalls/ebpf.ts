@@ -290,6 +290,9 @@ export function attachProgram(program: ProgramDefinition, target: number): Descr
   return link(loaded, target, HOOKS[program.hook].attachType);
 }
 
+/** The ids of the programs that this process has put into a tcx list. */
+const ownTcxPrograms = new Set<number>();
+
 /** A loaded program. The constructor and the methods throw BpfError. */
 export class BpfProgram extends Descriptor {
   readonly name: string;
@@ -309,6 +312,7 @@ export class BpfProgram extends Descriptor {
 
   /** Appends the program to an interface's tcx list, until the result is disposed. */
   attachToInterface(index: number, side: Side): AsyncDisposable {
+    ownTcxPrograms.add(this.id);
     return link(this, index, TCX[side]);
   }
 }
@@ -335,6 +339,16 @@ export function interfacePrograms(index: number, side: Side): readonly number[] 
     rest: new Uint8Array(36),
   });
   return result < 0 ? null : [...ids.filter((id) => id !== 0)];
+}
+
+/** Whether the kernel has tcx, and an interface with this index. */
+export function hasTcx(index: number): boolean {
+  return interfacePrograms(index, 'ingress') !== null;
+}
+
+/** Whether another process has put a program into an interface's tcx list. */
+export function hasForeignPrograms(index: number, side: Side): boolean {
+  return interfacePrograms(index, side)?.some((id) => !ownTcxPrograms.has(id)) ?? false;
 }
 
 function loadProgram({ name, hook, code }: ProgramDefinition): number {
