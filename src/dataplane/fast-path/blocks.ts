@@ -24,6 +24,7 @@ import {
   setToMapValue,
   store,
 } from '../../linux/syscalls/ebpf-assembler.ts';
+import { SKB, TC_VERDICT } from '../../linux/syscalls/tc-context.ts';
 import {
   DIRECTIONS,
   type Direction,
@@ -43,18 +44,6 @@ export interface Variant {
   readonly family: Family;
 }
 
-/** The offsets of the fields of `struct __sk_buff`. */
-const SKB = {
-  length: 0,
-  mark: 8,
-  protocol: 16,
-  hasVlanTag: 20,
-  priority: 32,
-  ingressIndex: 36,
-  interfaceIndex: 40,
-  gsoSize: 176,
-};
-
 export const MACS_BYTES = 12;
 export const IPV4_BYTES = 4;
 export const IP_HEADER_AT = 14;
@@ -67,8 +56,6 @@ export const FRAME = {
 } as const;
 /** How much of the transport header is read: the ports, then TCP's sequence number or UDP's length and checksum. */
 const TRANSPORT_BYTES = 8;
-/** TC_ACT_UNSPEC: no verdict, so that further filters run. */
-const NO_VERDICT = -1;
 
 export const packet = (field: keyof typeof SKB): Address => ['r6', SKB[field]];
 export const workspace = (field: keyof typeof WORKSPACE, offset = 0): Address => [
@@ -106,7 +93,7 @@ export function openWorkspace(maps: Maps): Code {
 }
 
 /** Ends a program without a verdict. */
-export const pass: Code = [label('pass'), set('r0', NO_VERDICT), exit];
+export const pass: Code = [label('pass'), set('r0', TC_VERDICT.none), exit];
 
 /** Copies bytes of the packet. A packet that is too short passes. */
 export function readPacket(to: Address, offset: number, bytes: number): Code {

@@ -17,11 +17,10 @@ import {
   set,
   setToMap,
 } from '../../linux/syscalls/ebpf-assembler.ts';
+import { ETHER_TYPE } from '../../linux/syscalls/tc-context.ts';
 import { packet, pass, type Variant, variantId } from './blocks.ts';
 import type { Direction, Maps } from './layout.ts';
 
-/** ETH_P_IP and ETH_P_IPV6, as a little-endian load reads them. */
-const ETHER_TYPE = { 4: 0x0008, 6: 0xdd86 };
 export const PROGRAM_SLOTS = 8;
 
 /** A program's place in the program array. */
