@@ -26,7 +26,7 @@ import {
   withIpv6,
 } from '../../support/lab/lab-firewall.ts';
 import { PORT, seenAs } from '../../support/lab/sockets.ts';
-import { bothWays, expectRouting, type Neighbour, useNeighbours } from './two-lans.ts';
+import { bothWays, expectRepairOfFlush, expectRouting, type Neighbour, useNeighbours } from './two-lans.ts';
 
 const CONFIG = withIpv6(labConfig('10.5.1.0/24', MEMBERS), 1);
 const DROPPING_TABLE =
@@ -289,3 +289,6 @@ test.concurrent('the evaluator of why and doctor quotes the drop of the routing 
   });
   expect(verdictTo('10.5.1.2').verdict).toBe('pass');
 });
+
+test.concurrent('without iptables, a repair ends the connections between LANs that began during a flush', () =>
+  expectRepairOfFlush((host) => start(host, 'program')));

@@ -13,6 +13,7 @@ import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/confi
 import type { Outcome } from '../../../src/linux/firewall/outcome.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { FORWARDING } from '../../../src/linux/proc/sysctl.ts';
+import { Echo } from '../../support/lab/echo.ts';
 import { inNamespace } from '../../support/lab/in-namespace.ts';
 import type { Host } from '../../support/lab/lab.ts';
 import {
@@ -24,7 +25,7 @@ import {
   withIpv6,
 } from '../../support/lab/lab-firewall.ts';
 import { PORT, seenAs } from '../../support/lab/sockets.ts';
-import { bothWays, expectRouting, type Pair, useNeighbours } from './two-lans.ts';
+import { bothWays, expectRepairOfFlush, expectRouting, type Pair, useNeighbours } from './two-lans.ts';
 
 const CONFIG = withIpv6(labConfig('10.5.1.0/24', MEMBERS), 1);
 const DOCKER_BRIDGE = 'br-0123456789ab';
@@ -54,6 +55,21 @@ test.concurrent('later bridges and VPNs are routed and LANs are not: without an 
   expect(await apply(host)).toBe('unchanged');
   expect((await firewallOn(host).firewall.remove()).forwards).toEqual([4, 6]);
   await expectRouting(open, closed);
+});
+
+test.concurrent('a repair ends the connections between LANs that began during a flush, but not those of a guest', () =>
+  expectRepairOfFlush(apply));
+
+test.concurrent.each([
+  '-i lan2 -j ACCEPT',
+  '-i lan2 -m conntrack --ctstate NEW -j ACCEPT',
+  '-i lan2 -p tcp --syn -j ACCEPT',
+])('a connection between LANs that "%s" has accepted goes on', async (rule) => {
+  const { host, lan1, lan2 } = await twoLans();
+  await bothTools(host, `-A FORWARD ${rule}`);
+  await apply(host);
+  using echo = await Echo.open(lan2.namespace, lan1.namespace, lan1.address[4]);
+  expect(await echo.echoesTimes(2)).toBe(true);
 });
 
 test.concurrent('published ports are open, also on a bridge of Docker', async () => {

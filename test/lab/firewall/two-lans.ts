@@ -1,6 +1,7 @@
 /** Hosts with two LANs and further neighbours, for the tests of the routing filter. */
 import { expect } from 'vitest';
 import type { Family } from '../../../src/lib/net/ip.ts';
+import { Echo } from '../../support/lab/echo.ts';
 import type { Host, L2, Lab } from '../../support/lab/lab.ts';
 import type { Namespace } from '../../support/lab/namespace.ts';
 import { arrives, listen, seenAs } from '../../support/lab/sockets.ts';
@@ -91,3 +92,35 @@ export const bothWays = (a: Neighbour, b: Neighbour): readonly Pair[] => [
   [a, b],
   [b, a],
 ];
+
+/** Checks that `apply` ends the connections between LANs that began during a flush, and keeps those of a guest. */
+export async function expectRepairOfFlush(apply: (host: Host) => Promise<unknown>): Promise<void> {
+  const { host, lan1, lan2 } = await twoLans();
+  await apply(host);
+  const machine = await guest(host, 'virbr0');
+  // The administrator's new rules keep conntrack on, so it sees the connections begin.
+  await host.run([
+    'nft',
+    'flush ruleset; table inet admin { chain c { type filter hook input priority 0; ct state new; }; }',
+  ]);
+  const leaked = await connections(lan1, lan2);
+  const kept = [...(await connections(lan1, machine)), ...(await connections(machine, lan1))];
+
+  await apply(host);
+  expect(await Promise.all(leaked.map((echo) => echo.echoes()))).not.toContain(true);
+  expect(await Promise.all(kept.map((echo) => echo.echoesTimes(2)))).not.toContain(false);
+  for (const echo of [...leaked, ...kept]) echo[Symbol.dispose]();
+}
+
+/** Working TCP and UDP connections in both families. */
+async function connections(from: Neighbour, to: Neighbour): Promise<readonly Echo[]> {
+  const echoes = await Promise.all(
+    Object.values(to.address).flatMap((address) =>
+      (['tcp', 'udp'] as const).map((protocol) =>
+        Echo.open(from.namespace, to.namespace, address, { protocol }),
+      ),
+    ),
+  );
+  for (const echo of echoes) expect(await echo.echoesTimes(2)).toBe(true);
+  return echoes;
+}

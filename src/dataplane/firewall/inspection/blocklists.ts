@@ -1,5 +1,5 @@
 /** Finds the long chains of iptables in which programs such as fail2ban list the addresses that may not reach the host. Pure. */
-import { type ChainTable, rulesOf } from '../../../linux/firewall/iptables/iptables-text.ts';
+import { type ChainTable, reachedFrom } from '../../../linux/firewall/iptables/iptables-text.ts';
 
 /** The fewest rules of a blocklist. Rereading a shorter chain after each ban costs less than starting iptables-save. */
 const RULES_MIN = 256;
@@ -18,15 +18,4 @@ export function hostBlocklists(filter: ChainTable): readonly string[] {
   return long
     .map(([name]) => name)
     .filter((name) => forHost.has(name) && !forwarded.has(name) && reachedFrom(filter, name).size === 1);
-}
-
-/** The chains that packets can reach from `start`, including itself. */
-function reachedFrom(table: ChainTable, start: string): ReadonlySet<string> {
-  const reached = new Set([start]);
-  for (const chain of reached)
-    for (const rule of rulesOf(table, chain)) {
-      const lastWord = rule.slice(rule.lastIndexOf(' ') + 1);
-      if (table.has(lastWord)) reached.add(lastWord);
-    }
-  return reached;
 }

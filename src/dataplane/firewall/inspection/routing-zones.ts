@@ -9,7 +9,7 @@ import { cidrOf } from '../../../lib/net/cidr.ts';
 import { type Family, ipFamily } from '../../../lib/net/ip.ts';
 import type { Link, LinkAddress } from '../../../lib/net/link.ts';
 import { isMatchable } from '../../../linux/firewall/interface-names.ts';
-import { asPrefix, rulesOf } from '../../../linux/firewall/iptables/iptables-text.ts';
+import { asPrefix, reachedFrom, rulesOf } from '../../../linux/firewall/iptables/iptables-text.ts';
 import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
 import type { ForeignRule } from '../rules/foreign/foreign-rule.ts';
 import { parseIptablesRule } from '../rules/foreign/iptables-rule.ts';
@@ -31,6 +31,7 @@ const DOCKER_BRIDGE = /^(?:docker0|tsfl0|docker_gwbridge|br-[0-9a-f]{12}|tsfl-[0
  */
 const PLAIN_FORMS = ['src', 'dst', '!dst', 'out'];
 const KEY_CHARS_MAX = 512;
+const FIRST_PACKET_TEST = / --(ct)?state (?!\S*ESTABLISHED)\S*NEW| --tcp-flags /;
 
 export interface HostInterfaces {
   readonly links: readonly Pick<Link, 'index' | 'name' | 'kind' | 'master' | 'loopback'>[];
@@ -128,7 +129,16 @@ export function routingZones(
     guests: sorted(others.map(({ name }) => name).filter((name) => !docker.has(name))),
     dockerBridges: dockerBridges && sorted([...docker].filter((name) => !lans.has(name))),
     masqueraded: masqueradedBetween(lans, addresses, nat, family),
+    ...(mayAcceptByFirstPacket(present) && { acceptsByFirstPacket: true }),
   };
+}
+
+/** Whether a foreign rule on a forwarded packet's way tests for a first packet, and does more than drop or log it. */
+function mayAcceptByFirstPacket({ tables: { filter } }: KernelRules): boolean {
+  return [...reachedFrom(filter, 'FORWARD')]
+    .filter((chain) => !chain.startsWith('TSFLANNEL-'))
+    .flatMap((chain) => rulesOf(filter, chain))
+    .some((rule) => FIRST_PACKET_TEST.test(rule) && !/ -j (DROP|REJECT|(NF)?LOG)( |$)/.test(rule));
 }
 
 function masqueradedBetween(

@@ -145,6 +145,17 @@ export function deleteChain(table: ChainTable, chain: string): readonly string[]
   return table.has(chain) ? [`-F ${chain}`, `-X ${chain}`] : [];
 }
 
+/** The chains that packets can reach from `start`, including itself. */
+export function reachedFrom(table: ChainTable, start: string): ReadonlySet<string> {
+  const reached = new Set([start]);
+  for (const chain of reached)
+    for (const rule of rulesOf(table, chain)) {
+      const lastWord = rule.slice(rule.lastIndexOf(' ') + 1);
+      if (table.has(lastWord)) reached.add(lastWord);
+    }
+  return reached;
+}
+
 export function jumpsTo(table: ChainTable, parent: string, chain: string): readonly string[] {
   return rulesOf(table, parent).filter((rule) => rule === `-A ${parent} -j ${chain}`);
 }

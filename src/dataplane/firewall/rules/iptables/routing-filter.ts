@@ -1,6 +1,6 @@
 /**
  * The routing filter: two iptables chains that keep a host from becoming an open router when tsflannel turns
- * forwarding on. They drop new connections between the host's LANs, and into Docker's bridges, because Docker sets
+ * forwarding on. They drop connections between the host's LANs, and into Docker's bridges, because Docker sets
  * the FORWARD policy to DROP only if it turns forwarding on itself. Everything else passes, so Podman, libvirt and
  * VPNs need no extra rules.
  *
@@ -30,6 +30,17 @@ const DOCKER_PREFIX = 'br-';
  * The usual name prefixes of network cards. Rules with them also match a card that is plugged in while no agent runs.
  */
 const CARD_PREFIXES = ['eno', 'enp', 'ens', 'enx', 'eth', 'wl'];
+
+/**
+ * The conntrack matches for packets that pass unchecked. All of a client's packets are checked, because its connection may
+ * have begun while the filter was missing.
+ */
+const ONLY_REPLIES = [
+  '--ctstate ESTABLISHED --ctdir REPLY',
+  '--ctstate RELATED,DNAT',
+  '--ctstate ESTABLISHED --ctstatus EXPECTED',
+];
+const ALL_ESTABLISHED = ['--ctstate RELATED,ESTABLISHED,DNAT'];
 
 /** How a tool's rules match one interface, and all interfaces whose names start alike. */
 interface NameSyntax {
@@ -64,6 +75,8 @@ export interface RoutingZones {
   readonly dockerBridges: readonly string[] | null;
   /** The packets that another program masquerades, and so wants forwarded. An empty match covers all packets. */
   readonly masqueraded: readonly NatMatch[];
+  /** Set if a foreign rule may accept only a connection's first packet, and leave the others to the filter. */
+  readonly acceptsByFirstPacket?: true;
 }
 
 /** The rules of both chains, spelled as iptables prints them. */
@@ -77,7 +90,9 @@ export function routingRules(zones: RoutingZones): RoutingRules {
   // A guest whose name happens to be that of a network card needs an exception.
   const likeCards = zones.guests.filter(isCardName).map(iptablesName);
   const routing = [
-    '-m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j RETURN',
+    ...(zones.acceptsByFirstPacket ? ALL_ESTABLISHED : ONLY_REPLIES).map(
+      (match) => `-m conntrack ${match} -j RETURN`,
+    ),
     ...dockerRules(zones),
     ...likeCards.flatMap((name) => [`-i ${name} -j RETURN`, `-o ${name} -j RETURN`]),
     ...zones.lanBridges.map(iptablesName).map((name) => `-i ${name} -o ${name} -j RETURN`),
