@@ -45,6 +45,7 @@ import { procSysctls, type Sysctls } from './proc/sysctl.ts';
 import { readTcpSockets } from './proc/tcp-sockets.ts';
 import { broadcastArp } from './sockets/arp.ts';
 import { listenAddress } from './sockets/listen-address.ts';
+import { StampFilter } from './stamp-filter.ts';
 import { Socket } from './syscalls/socket.ts';
 import { isShuttingDown } from './systemd/system-state.ts';
 import { removeAllFilters } from './tc-filters.ts';
@@ -74,6 +75,7 @@ export interface System {
   readonly readAttachedAddresses: typeof readAttachedAddresses;
   readonly enableHairpin: typeof enableHairpin;
   readonly removeAllFilters: typeof removeAllFilters;
+  readonly openStampFilter: () => Public<StampFilter>;
 
   // The firewall
   readonly exec: Exec;
@@ -134,6 +136,7 @@ export const LINUX: System = {
   readAttachedAddresses,
   enableHairpin,
   removeAllFilters,
+  openStampFilter: () => new StampFilter(),
 
   exec: hostExec,
   openNftSession: (onFailure) => new NftSession(exec, ['nft'], onFailure),

@@ -50,6 +50,23 @@ export const ISOLATION_PROBLEMS = {
       `Cannot limit proxy ARP to the ranges of named networks, so this host also responds to their containers' ARP requests for other addresses: ${reason}`,
     fix: () => 'Use a kernel with CONFIG_NF_TABLES_ARP. The networks are isolated without it too.',
   }),
+  'named-networks-open-in-flush': defineForRaft({
+    title: 'Named networks are not protected during a firewall flush',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D04',
+    examples: [
+      { reason: 'cannot create eBPF map tsfl_drops: EPERM' as string | null },
+      // A null reason means that the filter has turned itself off.
+      { reason: null },
+    ],
+    text: ({ reason }) =>
+      `After "nft flush ruleset", other networks reach this host's named networks until the agent has repaired its rules: ${reason ?? 'the flush filter is off, because it dropped packets that another program forwards past the firewall or reclassifies'}.`,
+    fix: ({ reason }) =>
+      reason === null
+        ? 'Keep packets for the bridges tsfl-* out of flowtables, IPVS and rules that set a priority, and restart the agent. Or flush only your own tables.'
+        : 'Give the agent CAP_BPF outside an unprivileged LXC container. Before Linux 6.6, it also needs the modules cls_bpf and sch_ingress, and bridges without an ingress qdisc. Or flush only your own tables.',
+  }),
   'named-networks-open-at-boot': defineForRaft({
     title: 'Named networks are not protected at boot',
     severity: 'warning',

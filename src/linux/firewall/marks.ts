@@ -107,6 +107,19 @@ export const CONNECTION_MARKS = {
   ),
 } as const satisfies Record<string, DeclaredMark>;
 
+/**
+ * The stamp by which a rule tells an eBPF program (../stamp-filter.ts) that it has seen a packet. It is a bit of the packet's
+ * priority, because other programs compare and overwrite whole marks. The kernel derives a lower priority for each forwarded
+ * packet, and clears it at a container's veth. A higher one is a tc class that another rule has chosen, and counts too.
+ */
+export const STAMP = 0x10;
+
+/**
+ * The nft text that stamps a packet without a class, and keeps the bits by which qdiscs choose a band. A verdict must
+ * follow, because nft cannot parse a class before a semicolon.
+ */
+export const SET_STAMP = 'meta priority & ffff:fff0 == none meta priority set meta priority | 0:10';
+
 /** Formats a packet mark or mask as nft prints it: `0x` and eight hex digits. */
 export function hex(value: number): string {
   return `0x${(value >>> 0).toString(16).padStart(8, '0')}`;

@@ -133,6 +133,11 @@ export class FakeSystem implements System, Machine {
       .map((port) => ({ ...port, isHairpin: false }));
   enableHairpin: System['enableHairpin'] = async () => undefined;
   removeAllFilters: System['removeAllFilters'] = async () => undefined;
+  openStampFilter: System['openStampFilter'] = () => ({
+    drops: () => 0,
+    attachTo: async () => undefined,
+    close: async () => undefined,
+  });
 
   exec: Exec = async (argv, input = '') => {
     const [tool = ''] = argv;

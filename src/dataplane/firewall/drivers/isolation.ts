@@ -10,7 +10,12 @@ import type { System } from '../../../linux/system.ts';
 import type { NetworkNeeds } from '../firewall.ts';
 import type { HostInterfaces } from '../inspection/routing-zones.ts';
 import { type FirewallConfig, type FirewallNetwork, localNetworks, vxlanIdOf } from '../rules/config.ts';
-import { bridgeFilterTable, ISOLATION_TABLE, isNetworkBridge } from '../rules/networks/bridge-filter.ts';
+import {
+  bridgeFilterTable,
+  ISOLATION_TABLE,
+  isNetworkBridge,
+  stampingBridgeFilterTable,
+} from '../rules/networks/bridge-filter.ts';
 import { isolationTables } from '../rules/networks/isolation-tables.ts';
 import { arpTables, bridgePortTables } from '../rules/networks/link-tables.ts';
 import { findVxlanId } from '../rules/networks/tunnel-filter.ts';
@@ -128,7 +133,7 @@ export class Isolation {
     return this.#table.set<Variant>(
       [...variantsOf(config), ...(hasOldAndNew ? [{ config: withNetworks(config, established) }] : [])],
       (variant) => isolationTables(variant.config, links),
-      [bridgeFilterTable(vxlanIdOf(config))],
+      [stampingBridgeFilterTable(vxlanIdOf(config))],
     );
   }
 

@@ -7,7 +7,7 @@
 
 import { BRIDGE_PREFIX } from '../../../../cluster/state/networks/named-network.ts';
 import { FORWARD, INPUT, PREROUTING } from '../../../../linux/firewall/hooks.ts';
-import { hasMark, MARKS, setMark } from '../../../../linux/firewall/marks.ts';
+import { hasMark, MARKS, SET_STAMP, setMark } from '../../../../linux/firewall/marks.ts';
 import { baseChain, type Chain, type Table } from '../../../../linux/firewall/nft/nft-description.ts';
 import type { VxlanId } from '../config.ts';
 import { departuresChain } from './tunnel-filter.ts';
@@ -16,6 +16,15 @@ import { departuresChain } from './tunnel-filter.ts';
 export const ISOLATION_TABLE = 'tsflannel-networks';
 /** Matches the bridge of any named network, in nft's syntax. */
 export const ANY_BRIDGE: string = `"${BRIDGE_PREFIX}*"`;
+
+/**
+ * The rules that show the flush filter (networks/flush-filter.ts) that a packet has met this table. Prerouting needs one
+ * too: with br_netfilter, a packet that NAT leads back to its own bridge passes that filter before the forward hook.
+ */
+export const STAMP_RULES: Readonly<Record<'prerouting' | 'forward', string>> = {
+  prerouting: `iifname ${ANY_BRIDGE} ${SET_STAMP} continue`,
+  forward: `oifname ${ANY_BRIDGE} ${SET_STAMP} continue`,
+};
 
 export function isNetworkBridge(name: string): boolean {
   return name.startsWith(BRIDGE_PREFIX);
@@ -53,4 +62,15 @@ export function bridgeFilterTable(vxlan: VxlanId | null): Table {
   const { rules, chains } = closedBridges(ANY_BRIDGE);
   const closed = [...chains, baseChain('tsf-prerouting', PREROUTING.namedSources, rules)];
   return { family: 'ip', sets: [], chains: vxlan === null ? closed : [...closed, departuresChain(vxlan)] };
+}
+
+/** Like `bridgeFilterTable`, for a running agent, whose flush filter must pass what the table accepts. */
+export function stampingBridgeFilterTable(vxlan: VxlanId | null): Table {
+  const table = bridgeFilterTable(vxlan);
+  const withStamp = (chain: Chain): Chain => {
+    const hook = chain.base?.hook;
+    if (hook !== 'prerouting' && hook !== 'forward') return chain;
+    return { ...chain, rules: [STAMP_RULES[hook], ...chain.rules] };
+  };
+  return { ...table, chains: table.chains.map(withStamp) };
 }

@@ -13,7 +13,7 @@ import type { Cidr } from '../../../../lib/net/cidr.ts';
 import { commonPrefix, mergeCidrs } from '../../../../lib/net/cidr-set.ts';
 import { FORWARD, INPUT, POSTROUTING, PREROUTING } from '../../../../linux/firewall/hooks.ts';
 import { isMatchable, nftName } from '../../../../linux/firewall/interface-names.ts';
-import { MARKS, setMark } from '../../../../linux/firewall/marks.ts';
+import { MARKS, SET_STAMP, setMark } from '../../../../linux/firewall/marks.ts';
 import {
   baseChain,
   type Chain,
@@ -32,7 +32,13 @@ import {
   uplinks,
   vxlanIdOf,
 } from '../config.ts';
-import { ANY_BRIDGE, bridgeFilterTable, closedBridges, isNetworkBridge } from './bridge-filter.ts';
+import {
+  ANY_BRIDGE,
+  closedBridges,
+  isNetworkBridge,
+  STAMP_RULES,
+  stampingBridgeFilterTable,
+} from './bridge-filter.ts';
 import { hostAccessChains, hostAccessNat, hostAccessRechecks } from './host-access.ts';
 import {
   clampLookups,
@@ -72,7 +78,9 @@ export function isolationTables(config: FirewallConfig, links: readonly string[]
   const named = family?.named;
   const all = commonPrefix(named?.local.map(({ range }) => range) ?? []);
   if (family === undefined || named === undefined || all === undefined)
-    return named !== undefined || links.some(isNetworkBridge) ? [bridgeFilterTable(vxlanIdOf(config))] : [];
+    return named !== undefined || links.some(isNetworkBridge)
+      ? [stampingBridgeFilterTable(vxlanIdOf(config))]
+      : [];
   const known = new Set(named.local.map(({ bridge }) => bridge));
   const strays = links.filter((name) => isNetworkBridge(name) && !known.has(name) && isMatchable(name));
   const id = vxlanIdOf(config);
@@ -133,9 +141,11 @@ function sources({ named, all, strays, vxlan, bridged }: Context): Part {
   const unrelated = vxlan.length === 0 ? [] : [...bridged.prerouting, ...checkVxlan(vxlan)];
   const closed = strays === null ? null : closedBridges(strays);
   const rules = [
-    ...(closed === null ? [] : [...closed.rules, `iifname ${strays} accept`]),
+    ...(closed === null ? [] : [...closed.rules, STAMP_RULES.prerouting, `iifname ${strays} accept`]),
     `ip saddr != ${all} iifname != ${ANY_BRIDGE} ${unrelated.length > 0 ? 'goto tsf-unrelated' : 'accept'}`,
-    ...[...own, ...held].map(({ rule }) => `${rule} accept`),
+    // Like `STAMP_RULES.prerouting`, but without a further comparison for each packet.
+    ...own.map(({ rule }) => `${rule} ${SET_STAMP} accept`),
+    ...[...held, ...own].map(({ rule }) => `${rule} accept`),
     // Accept external packets that a gateway container forwards to its neighbours; `forward` lets only
     // replies through. Exclude an expiring TTL and IP options, which would make this host quote the packet in
     // an ICMP error to the claimed source.
@@ -211,6 +221,7 @@ function forward({ config, family, named, all, strays, vxlan, bridged }: Context
       : []),
     ...bridged.routed,
     `ip saddr != ${all} ip daddr != ${all} iifname != ${ANY_BRIDGE} oifname != ${ANY_BRIDGE} accept`,
+    STAMP_RULES.forward,
     // The DNS address of an internal network is routed to `lo`, where packets other than queries would circle.
     ...(internal.length > 0 ? ['oif "lo" drop'] : []),
     REFUSAL_RECORD.rule,
