@@ -5,7 +5,8 @@
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { EXIT, messageOf, TsflannelError } from '../../lib/errors.ts';
-import { readFileBounded, writeFileAtomic } from '../../lib/files/atomic-file.ts';
+import { finalName, readFileBounded, writeFileAtomic } from '../../lib/files/atomic-file.ts';
+import { entriesOf } from '../../lib/files/directory.ts';
 import {
   array,
   boolean,
@@ -100,13 +101,17 @@ export async function readPendingMove(placements: string, project: string): Prom
   }
 }
 
-/** Replaces the record durably. Null removes it. */
+/** Replaces the record durably. Null removes it, with the temporary files that a power cut has left of it. */
 export async function writePendingMove(
   placements: string,
   project: string,
   move: PendingMove | null,
 ): Promise<void> {
-  const path = join(placements, project, MOVE_FILE);
-  if (move === null) await rm(path, { force: true });
-  else await writeFileAtomic(path, `${JSON.stringify(move, null, 2)}\n`, { mode: 0o600, parentMode: 0o755 });
+  const directory = join(placements, project);
+  if (move !== null) {
+    const text = `${JSON.stringify(move, null, 2)}\n`;
+    return await writeFileAtomic(join(directory, MOVE_FILE), text, { mode: 0o600, parentMode: 0o755 });
+  }
+  for (const name of await entriesOf(directory))
+    if (finalName(name) === MOVE_FILE) await rm(join(directory, name), { force: true });
 }
