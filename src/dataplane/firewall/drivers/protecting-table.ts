@@ -27,14 +27,16 @@ export class ProtectingTable {
     this.claim = tables.claim(name, [family]);
   }
 
-  /** Installs the first variant that the kernel accepts. `tablesOf` describes a variant. */
+  /** Installs the first variant that the kernel accepts. `tablesOf` must be pure, because a repair may call it later. */
   async set<V extends object>(
     variants: readonly [V, ...V[]],
     tablesOf: (variant: V) => readonly Table[],
     closed: readonly Table[],
   ): Promise<Installed<V>> {
     const { claim } = this;
-    const [wanted = [], ...fallbacks] = variants.map(tablesOf);
+    const [whole, ...reduced] = variants;
+    const wanted = tablesOf(whole);
+    const fallbacks = reduced.map((variant) => () => tablesOf(variant));
     let outcome = await claim.set(wanted, ...fallbacks, ...(this.#isClosed ? [closed] : []));
 
     // Every variant was refused, and the kernel has no earlier table that could stay.
