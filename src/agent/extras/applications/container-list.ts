@@ -45,7 +45,7 @@ export interface HostRuntime {
 }
 
 /** All containers of this host, stopped ones last. */
-export function describeContainers(host: HostRuntime): readonly HostContainer[] {
+export function describeContainers(host: HostRuntime, describe = localContainers): readonly HostContainer[] {
   const { networks, subnets, named, hasDns } = host;
   const containers = host.containers.map(withoutFormerAddresses);
   const bridges = new Set(named.map(bridgeOf));
@@ -54,7 +54,7 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
     bridges.has(network.device ?? '') ||
     network.subnets.some((subnet) => subnets.includes(subnet));
   const ofCluster = new Set(networks.filter(isOfCluster).flatMap(({ id, name }) => [id, name]));
-  const local = new Map(localContainers(containers, networks, subnets, named).map((one) => [one.id, one]));
+  const local = new Map(describe(containers, networks, subnets, named).map((one) => [one.id, one]));
   const policed = new Set(named.filter(hasPolicy).map(({ id }) => id));
   const byId = new Map(networks.map((network) => [network.id, network]));
   const misplaced = named.flatMap((network) => misplacedOn(network, host));

@@ -12,6 +12,7 @@ import {
 import { subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import { reuse } from '../../../lib/collections/immutable.ts';
 import { containerNetworks } from '../../../services/catalog/container-networks.ts';
+import { reusingDescriber } from '../../../services/catalog/local/reusing-describer.ts';
 import type { AgentParts } from '../agent-parts.ts';
 import { describeContainers, forLearners, type HostRuntime, withHistory } from './container-list.ts';
 
@@ -26,6 +27,7 @@ interface Listing {
 
 export class ContainerReader {
   readonly #agent: AgentParts;
+  readonly #describe = reusingDescriber();
   /** The values that the listings were built from. They are immutable, so comparing references detects a change. */
   #inputs: readonly unknown[] = [];
   #ranges: Pick<HostRuntime, 'subnets' | 'named'> | undefined;
@@ -83,7 +85,7 @@ export class ContainerReader {
     const inputs = [engine.containers, engine.state, ranges, hasDns, data?.secondCopies, data?.projects];
     if (inputs.every((input, at) => input === this.#inputs[at])) return;
     this.#inputs = inputs;
-    const all = describeContainers({
+    const host = {
       containers: engine.containers,
       networks: engine.state?.networks ?? [],
       ...ranges,
@@ -91,7 +93,8 @@ export class ContainerReader {
       secondCopies: data?.secondCopies,
       spreadProjects: data?.projects,
       firewallBackend: engine.state?.firewallBackend,
-    });
+    };
+    const all = describeContainers(host, this.#describe);
     this.#all = withHistory(all, this.#all);
     this.#listings = {};
   }

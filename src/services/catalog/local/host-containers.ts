@@ -1,6 +1,5 @@
 /** Keeps the list of this host's containers, also while Docker does not respond. */
 
-import { isDeepStrictEqual } from 'node:util';
 import { bridgeOf } from '../../../cluster/state/networks/named-network.ts';
 import { Worker } from '../../../lib/async/worker.ts';
 import { NONE, reuse } from '../../../lib/collections/immutable.ts';
@@ -11,10 +10,9 @@ import type { EngineWatcher } from '../../../runtime/engine/engine-watcher.ts';
 import { DOCKER_BRIDGES, NETWORK_DEVICE } from '../../../runtime/names.ts';
 import { isOnLease } from '../../../runtime/networks/problems.ts';
 import type { CatalogSettings } from '../catalog.ts';
-import { endpointKinds } from './endpoint-kinds.ts';
 import { withForeignNetworks } from './foreign-networks.ts';
 import type { LocalContainer } from './local-container.ts';
-import { type Describer, describer } from './local-containers.ts';
+import { reusingDescriber } from './reusing-describer.ts';
 import { lacksLabels } from './shared-groups.ts';
 
 export interface HostContainersOptions {
@@ -44,8 +42,7 @@ export class HostContainers implements AsyncDisposable {
   /** What `list` was made from; null once those containers have gone. */
   #view: RuntimeView | null = null;
   #isWithdrawn = false;
-  #describer: { readonly inputs: Parameters<typeof endpointKinds>; readonly describe: Describer } | null =
-    null;
+  readonly #describeAll = reusingDescriber();
 
   constructor(options: HostContainersOptions) {
     this.#options = options;
@@ -107,8 +104,7 @@ export class HostContainers implements AsyncDisposable {
   ): readonly LocalContainer[] {
     const { runtime } = this.#options.engine;
     const { named } = settings.networks;
-    const layout = networks.map(({ id, name, subnets, device }) => ({ id, name, subnets, device }));
-    const local = this.#describerFor(layout, settings.subnets, named)(containers);
+    const local = this.#describeAll(containers, networks, settings.subnets, named);
     const bridges = [NETWORK_DEVICE, ...named.map(bridgeOf)];
     const carriesQueries = (network: EngineNetwork): boolean => {
       if (runtime.hasDnsOnBridges) return network.name !== runtime.defaultNetwork;
@@ -117,11 +113,5 @@ export class HostContainers implements AsyncDisposable {
     };
     const foreign = networks.filter((each) => !bridges.includes(each.device ?? '') && carriesQueries(each));
     return withForeignNetworks(local, containers, foreign, runtime.hasDnsOnBridges);
-  }
-
-  #describerFor(...inputs: Parameters<typeof endpointKinds>): Describer {
-    if (this.#describer === null || !isDeepStrictEqual(inputs, this.#describer.inputs))
-      this.#describer = { inputs, describe: describer(endpointKinds(...inputs)) };
-    return this.#describer.describe;
   }
 }
