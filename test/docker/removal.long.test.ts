@@ -78,7 +78,9 @@ test('it stays closed after a purge of the Debian package without the program, a
 test('down removes the filter and its drop-in once Docker no longer has the subnet', async () => {
   expect(await root.shell('tsflannel down')).toContain('nft delete table ip6 tsflannel');
   await root.shell('docker rm --force $(docker ps -q) && docker network rm tsflannel && tsflannel down');
-  expect(await root.shell('nft list tables; ls -R /etc/systemd/system')).not.toMatch(/ip6 tsflannel|filter6/);
+  expect(await root.shell('nft list tables; ls -R /etc/systemd/system')).not.toMatch(
+    /ip6 tsflannel$|filter6/m,
+  );
 });
 
 test('uninstall closes docker0 for the containers that start later', async () => {

@@ -75,6 +75,11 @@ async function docker(): Promise<string | null> {
     : null;
 }
 
+/** Whether containers' packets for other hosts are kept off the default route. */
+async function filtersDepartures(): Promise<boolean> {
+  return (await root.shell('nft list chains')).includes('tsf-departures');
+}
+
 test('init prints the port from /etc/default/tsflannel, on which the service listens', async () => {
   expect(setupOutput).toMatch(/ join tsf1\S+ \S+:7100/);
   expect(await root.shell('ss -Hltn')).toContain(':7100 ');
@@ -171,11 +176,13 @@ test('after a boot Docker waits for the agent, but can also start without it', a
   await root.shell('rm /var/lib/tsflannel/subnet.env');
   await root.boot();
   expect([await docker(), await isActive('tsflannel')]).toEqual([ON_LEASE, true]);
+  expect(await filtersDepartures()).toBe(false);
   await root.shell('systemctl --quiet disable tsflannel');
   const { stderr } = await root.tryRun(['tsflannel', 'docker-opts', '--format', 'dropin', '--apply']);
   expect(stderr).toContain('run "systemctl enable tsflannel"');
-  await root.boot();
+  await root.powerCycle();
   expect([await docker(), await isActive('tsflannel')]).toEqual([ON_LEASE, false]);
+  expect(await filtersDepartures()).toBe(true);
 });
 
 test("Docker waits for the agent if the host's subnet is not yet in Docker's options file", async () => {
@@ -184,7 +191,7 @@ test("Docker waits for the agent if the host's subnet is not yet in Docker's opt
   await eventually('Docker waits', () => root.run(['pgrep', '--full', 'status --wait lease']));
   // The second command waits for the start that is under way.
   await root.shell('systemctl start tsflannel; systemctl start docker');
-  expect(await docker()).toBe(ON_LEASE);
+  expect([await docker(), await filtersDepartures()]).toEqual([ON_LEASE, false]);
 });
 
 test("Docker keeps using the host's subnet after down, and after tsflannel is uninstalled", async () => {
@@ -208,6 +215,7 @@ test('the drop-in of the first release still works, and is removed when the leas
   expect([await docker(), await isActive('tsflannel')]).toEqual(['', false]);
   await root.boot();
   expect([await docker(), await isActive('tsflannel')]).toEqual(['', false]);
+  expect(await filtersDepartures()).toBe(false);
 });
 
 test('the service keeps a CNI configuration in a new folder, and pods keep their way out after a flush', async () => {
@@ -239,7 +247,7 @@ test('stopping the service logs no error and leaves no directory of drop-ins', a
   expect(await root.shell('find /etc/systemd/system -name "*.d"')).toBe('');
 });
 
-test("Ubuntu's Docker snap is found, gets its networks and both boot filters, and starts after the agent", async () => {
+test("Ubuntu's Docker snap is found, gets its networks and boot filters, and starts after the agent", async () => {
   const [newest] = ENGINES.slice(-1).map(pathOf);
   await root.shell(`
     systemctl --quiet disable --now docker.socket docker
@@ -261,7 +269,9 @@ END`);
   );
   await root.shell(`systemctl --quiet enable --now ${SNAP}; tsflannel init --iface eth0 --docker`);
   expect(await root.shell('tsflannel network create shop --timeout 60s')).toContain('ready on 1 of 1 host');
-  expect(await root.shell(`ls ${SNAP_DROP_INS}`)).toBe('tsflannel-guard.conf\ntsflannel-networks.conf\n');
+  expect(await root.shell(`ls ${SNAP_DROP_INS}`)).toBe(
+    'tsflannel-guard.conf\ntsflannel-networks.conf\ntsflannel-traffic.conf\n',
+  );
   expect(await root.shell(`systemctl show --property=After ${SNAP}`)).toContain('tsflannel.service');
 });
 
@@ -313,6 +323,7 @@ test('a purge of the Debian package loads the same rules', async () => {
   const atBoot = await root.shell(tables);
   await root.shell('sh /usr/local/lib/node_modules/tsflannel/deploy/debian/postrm purge');
   expect(await root.shell(tables)).toBe(atBoot);
+  expect(await root.shell(`nft list tables; ls ${SNAP_DROP_INS}`)).not.toContain('tsflannel-traffic');
 });
 
 test('a boot filter that cannot be loaded is logged as an error, and Docker starts', async () => {

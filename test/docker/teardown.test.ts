@@ -39,6 +39,7 @@ const subnetFilterTable = (subnet: string, bridge: string): string =>
   );
 
 const isOurs = (line: string): boolean => line.includes(' tsflannel ');
+const isDepartureFilter = (line: string): boolean => line.includes(' tsflannel-traffic ');
 const isRoutingFilter = (line: string): boolean => /TSFLANNEL-(ROUTING|FROM-LAN)/.test(line);
 /** The tools whose FORWARD chain leads to the routing filter. */
 const withRoutingFilter = (state: readonly string[]): readonly string[] =>
@@ -266,7 +267,8 @@ describe.concurrent.each(ENGINE_CASES)(
       saidByLeave = await onMachine(agent, agent.commandLine(['leave', '--yes']));
       await expectAsPublished();
       const afterLeave = await state();
-      expect(changes(alone, afterLeave)).toEqual([]);
+      expect(changes(alone, afterLeave).filter((line) => !isDepartureFilter(line))).toEqual([]);
+      expect(afterLeave.filter(isDepartureFilter)).toEqual([]);
       expect(afterLeave.filter(isOurs)).toEqual(guards());
       // The host is as Docker alone makes it, so the everyday run restarts Docker only where an ingress filter stays.
       if (!LONG && guards().length === 0) return;

@@ -30,7 +30,8 @@ import type { NftablesCounters } from '../../linux/netlink/firewall/nftables.ts'
 import { isInUserNamespace } from '../../linux/proc/capabilities.ts';
 import { FORWARDING, procSysctls, type Sysctls } from '../../linux/proc/sysctl.ts';
 import { broadcastArp } from '../../linux/sockets/arp.ts';
-import type { NetworksBootFilter, SubnetBootFilter } from './drivers/boot-filter.ts';
+import type { DeparturesBootFilter, NetworksBootFilter, SubnetBootFilter } from './drivers/boot-filter.ts';
+import { keepDeparturesBootFilter } from './drivers/departure-filter.ts';
 import { Failures } from './drivers/failures.ts';
 import { FamilyDrivers } from './drivers/family-drivers.ts';
 import { applyFamily, type FamilyApplied } from './drivers/family-firewall.ts';
@@ -58,6 +59,7 @@ import type { HostInterfaces } from './inspection/routing-zones.ts';
 import { Removal } from './removal.ts';
 import { findForeignBridges } from './rules/common/bridged-frames.ts';
 import { type FirewallConfig, familyOf, localNetworks } from './rules/config.ts';
+import type { Departures } from './rules/departure-filter.ts';
 import type { DockerBridges } from './rules/foreign/kernel-rules.ts';
 import { type FilterFound, NOTHING_MISSING } from './rules/iptables/iptables-filter.ts';
 import { findLocalBridges } from './rules/main/local-bridges.ts';
@@ -99,6 +101,8 @@ interface HostFirewallOptions {
   readonly bootFilter?: NetworksBootFilter;
   /** Keeps the IPv6 subnet closed at the next boot, like `bootFilter`. */
   readonly subnetBootFilter?: SubnetBootFilter;
+  /** Loads the departure filter at the next boot, like `bootFilter`. Left out on Kubernetes too. */
+  readonly departuresBootFilter?: DeparturesBootFilter | undefined;
   /** Runs the tools; by default each as a new process in this network namespace. */
   readonly exec?: Exec;
   readonly sysctls?: Sysctls;
@@ -166,6 +170,7 @@ export class HostFirewall implements Firewall {
   readonly #resolvers: () => readonly Ip[];
   readonly #adoptsFlannel: boolean;
   readonly #removal: Removal;
+  readonly #departuresBootFilter: DeparturesBootFilter | undefined;
   /** The result of the last pass that has read the rules. */
   #rules: RulesResult = NO_RESULT;
   /** How many passes in a row had a failure, which sets the pause before the next try. */
@@ -203,6 +208,7 @@ export class HostFirewall implements Firewall {
     this.#interfaces = options.interfaces;
     this.#resolvers = options.resolvers ?? (() => []);
     this.#adoptsFlannel = options.adoptsFlannel === true;
+    this.#departuresBootFilter = options.departuresBootFilter;
 
     this.#isolation = new Isolation(
       tables,
@@ -324,6 +330,11 @@ export class HostFirewall implements Firewall {
 
   remove(keepsTunnelClosed = false): Promise<FirewallRemains> {
     return this.#enqueue(() => this.#remove(keepsTunnelClosed));
+  }
+
+  /** Installs the departure filter, which a later `remove` keeps. Throws TsflannelError. */
+  filterDepartures(departures: Departures): Promise<void> {
+    return this.#enqueue(() => this.#removal.filterDepartures(departures));
   }
 
   get #config(): FirewallConfig | null {
@@ -458,6 +469,9 @@ export class HostFirewall implements Firewall {
         ? await failures.attempt("Cannot remove flannel's rules", () => this.#removeFlannel(config, families))
         : 'unchanged';
 
+    if (this.#departuresBootFilter)
+      await keepDeparturesBootFilter(this.#departuresBootFilter, config, interfaces);
+
     const results = [...applied.values()];
     const closedNetworks = findClosedNetworks(networks, established, isolation, applied.get(4));
     return {
@@ -537,6 +551,7 @@ export class HostFirewall implements Firewall {
     this.#rules = NO_RESULT;
     this.#otherFailures = [];
     this.#foreignCheck.clear();
+    await this.#departuresBootFilter?.remove();
     return await this.#removal.removeAll(keepsTunnelClosed);
   }
 }

@@ -7,6 +7,7 @@
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import type { Table } from '../../linux/firewall/nft/nft-description.ts';
 import { type NftTables, setOrThrow } from '../../linux/firewall/nft/nft-tables.ts';
+import { FAMILY_WORDS } from '../../linux/firewall/nft/nft-text.ts';
 import { combine, type Outcome, updatedIf } from '../../linux/firewall/outcome.ts';
 import { belongsToForwarding, FORWARDING, restoreSysctls, type Sysctls } from '../../linux/proc/sysctl.ts';
 import type { Failures } from './drivers/failures.ts';
@@ -26,6 +27,7 @@ import {
   routingZones,
   servesDockerAlone,
 } from './inspection/routing-zones.ts';
+import { type Departures, departureTables } from './rules/departure-filter.ts';
 import { bridgesLeftOpen } from './rules/foreign/docker-needs.ts';
 import { type KernelRules, NO_RULES } from './rules/foreign/kernel-rules.ts';
 import {
@@ -64,9 +66,27 @@ interface FamilyRemoved {
 
 export class Removal {
   readonly #parts: RemovalParts;
+  /** The tables of the departure filter, which stay. */
+  #departures: readonly Table[] = [];
 
   constructor(parts: RemovalParts) {
     this.#parts = parts;
+  }
+
+  /** Installs the departure filter, and keeps it through the removal. Throws TsflannelError. */
+  async filterDepartures(departures: Departures): Promise<void> {
+    this.#departures = departureTables(departures);
+    try {
+      for (const f of FAMILIES) await this.#setTrafficTable(f);
+    } catch (error) {
+      this.#departures = [];
+      throw error;
+    }
+  }
+
+  #setTrafficTable(f: Family): Promise<Outcome> {
+    const tables = this.#departures.filter(({ family }) => family === FAMILY_WORDS[f].ip);
+    return setOrThrow(this.#parts.families[f].traffic, tables);
   }
 
   /** Removes the rules and restores the sysctls, and returns what has to stay. Throws TsflannelError. */
@@ -154,6 +174,8 @@ export class Removal {
       filteredSubnets,
     );
 
+    const traffic = await this.#setTrafficTable(f);
+
     const remaining = forwards &&
       found && { [f]: foundAfterRemoval(present.tables.filter, found, staying.restriction) };
     await records.storeObserved({ [f]: observed });
@@ -161,11 +183,11 @@ export class Removal {
       sysctls: Object.fromEntries(settings.filter((entry) => !restored.includes(entry))),
       filters: { ...otherFilters, ...remaining },
     });
-    return { outcome: combine(outcome, updatedIf(hasRestored)), filteredSubnets };
+    return { outcome: combine(outcome, traffic, updatedIf(hasRestored)), filteredSubnets };
   }
 }
 
-/** Removes all our rules of one address family except the ingress filter, the subnet filter and what restricts forwarding. */
+/** Removes our filters and NAT of one address family, except the ingress filter, the subnet filter and what restricts forwarding. */
 async function removeRules(
   drivers: FamilyDrivers,
   present: KernelRules,
@@ -185,7 +207,6 @@ async function removeRules(
     await drivers.iptables.remove(present.tables, found, restriction),
     routingTables.length > 0 ? 'unchanged' : await setOrThrow(drivers.routing, []),
     await setOrThrow(drivers.main.claim, main),
-    await setOrThrow(drivers.traffic, []),
   );
 }
 

@@ -13,6 +13,10 @@ export interface RulesetDropIn {
   readonly family?: 'ip' | 'ip6';
   /** Input for nft, with one statement or brace on each line. */
   readonly ruleset: string;
+  /** Replaces the test for the table: shell statements that exit if no rules are needed. They get `argument` as $2. */
+  readonly check?: { readonly script: string; readonly argument: string };
+  /** What follows if the rules are missing. */
+  readonly risk?: string;
 }
 
 /**
@@ -32,9 +36,16 @@ set -- "$$(printf %%s "$$1" | sed "s/${VERDICT_MAP}/${plainType(VERDICT_MAP)}/g"
  */
 export function rulesetDropInText(
   unit: Runtime['bootUnit'],
-  { comment, table, family = 'ip', ruleset }: RulesetDropIn,
+  {
+    comment,
+    table,
+    family = 'ip',
+    ruleset,
+    check,
+    risk = 'external hosts may reach containers',
+  }: RulesetDropIn,
 ): string {
-  const failure = `<3>tsflannel: Cannot load the nftables table ${table}, so external hosts may reach containers. Install nftables or correct the error above, then restart ${unit}.`;
+  const failure = `<3>tsflannel: Cannot load the nftables table ${table}, so ${risk}. Install nftables or correct the error above, then restart ${unit}.`;
   // The message is passed in a variable, because "systemctl status" prints the command line, and would show the error
   // text on a healthy host too.
   const variable = `NOTE_${table.toUpperCase().replaceAll('-', '_')}`;
@@ -44,14 +55,17 @@ export function rulesetDropInText(
     .split('\n')
     .filter((line) => line !== '')
     .map((line) => `  ${escapedInQuotes(line.replaceAll('\t', '  '))}${/[{;]$/.test(line) ? '' : ';'} \\\n`);
+  const test = check
+    ? `${escapedInQuotes(check.script)}; `
+    : `nft list table ${family} ${table} >/dev/null 2>&1 || `;
   return `${comment}
 
 [${unit.endsWith('.socket') ? 'Socket' : 'Service'}]
 Environment="${variable}=${failure}"
-ExecStartPre=-/bin/sh -c '${ruleset.includes(VERDICT_MAP) ? FOR_OLD_NFT : ''}nft list table ${family} ${table} >/dev/null 2>&1 || nft "$$1" || \\
+ExecStartPre=-/bin/sh -c '${ruleset.includes(VERDICT_MAP) ? FOR_OLD_NFT : ''}${test}nft "$$1" || \\
 { [ $$? = 139 ] && nft "$$1 ${emptyScope(SCOPE_TABLE)}" >/dev/null; } || \\
 { echo "$$${variable}" >&2; exit 1; }' sh '\\
-${lines.join('')}'
+${lines.join('')}'${check ? ` '${escapedInQuotes(check.argument)}'` : ''}
 `;
 }
 
@@ -63,5 +77,5 @@ export function rulesetIn(text: string): string {
 
 /** Escapes text between single quotes in an Exec line. */
 export function escapedInQuotes(text: string): string {
-  return text.replace(/['\\]/g, '\\$&').replace(/[%$]/g, '$&$&');
+  return text.replace(/['\\]/g, '\\$&').replace(/[%$]/g, '$&$&').replaceAll('\n', '\\n');
 }

@@ -6,7 +6,8 @@
  * Counting every packet would cost 5 % of a round trip. So a counted packet also puts its peer into a third set for a
  * second, and the packets that follow need only one lookup there. The first packet to an idle peer always counts.
  *
- * Routes have no counters, and conntrack's counters are usually off.
+ * Routes have no counters, and conntrack's counters are usually off. A host without its routes has the rules of
+ * departure-filter.ts under this table's name.
  */
 
 import { cachedPer } from '../../../lib/collections/immutable.ts';

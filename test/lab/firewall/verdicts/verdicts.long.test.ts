@@ -14,7 +14,18 @@ import { useLab } from '../../../support/lab/use-lab.ts';
 import { unpackReleasedBuild } from '../../../support/releases/build.ts';
 import { OLDEST_SUPPORTED } from '../../../support/releases/releases.ts';
 import { DROP_BY_POLICY, describeStep, generateSteps, rawRule, type Step } from './foreign-rules.ts';
-import { addressIn, HOST, JOBS, LATE, type Layout, NETWORKS, REMOTE, SUBNETS, WEB } from './layout.ts';
+import {
+  addressIn,
+  HOST,
+  JOBS,
+  LATE,
+  type Layout,
+  NETWORKS,
+  REMOTE,
+  SUBNETS,
+  UNLEASED,
+  WEB,
+} from './layout.ts';
 import { DROPPED, type Verdicts } from './prober.ts';
 import { type Probe, probesOf } from './probes.ts';
 import { Side } from './side.ts';
@@ -429,10 +440,11 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
       await compareAllClasses('with the agent back');
     });
 
-    test('down leaves no shortcut', async () => {
+    test('down leaves no shortcut, and no way out for packets to remote containers', async () => {
       await replaceRules(stepsOf());
       await onBoth(({ agent }) => agent.json(['down']));
-      await compare('after down');
+      await compare('after down', departs);
+      expect(new Set((await built.verdicts(probes.filter(departs))).values())).toEqual(new Set([DROPPED]));
       expect(await built.rawTables()).toEqual(await released.rawTables());
       await onBoth((side) => side.startAgent());
     });
@@ -467,6 +479,12 @@ function fromRemote(verdicts: Verdicts): readonly (string | undefined)[] {
 function leavesPrivateBridge({ link, from, to }: Probe): boolean {
   const isFromOutside = !NETWORKS.some((network) => cidrContains(network, from));
   return ['composed', 'overlapping'].includes(link) && isFromOutside && REMOTE.addresses.includes(to);
+}
+
+/** Whether a local container sends the probe to a part of the shared network that is not on this host. */
+function departs({ link, to }: Probe): boolean {
+  const isRemote = [REMOTE, UNLEASED].some(({ addresses }) => addresses.includes(to));
+  return isRemote && link !== 'peer' && link !== 'external';
 }
 
 function isOwn(address: Ip): boolean {

@@ -24,16 +24,28 @@ const PREFIXES: readonly string[] = [...RUNTIME_PREFIXES, BRIDGE_PREFIX];
 const USUAL: LocalBridges = { names: DOCKER_BRIDGES, prefixes: RUNTIME_PREFIXES, exceptions: [] };
 
 export function findLocalBridges(config: FirewallConfig, links: readonly HostLink[]): LocalBridges {
+  const isOfRuntime = ({ name }: HostLink): boolean =>
+    isContainerBridge(config, name) && !uplinksOf(config).includes(name);
+  return bridgesAmong(links, isOfRuntime, localNetworks(config).length > 0 ? PREFIXES : RUNTIME_PREFIXES);
+}
+
+/** The local bridges by the kernel alone. One with an unusual name counts while it has containers. */
+export function guessLocalBridges(links: readonly HostLink[]): LocalBridges {
+  const withPorts = new Set(links.map(({ master }) => master));
+  return bridgesAmong(links, (link) => hasUsualName(link) || withPorts.has(link.index), PREFIXES);
+}
+
+function bridgesAmong(
+  links: readonly HostLink[],
+  isOfRuntime: (link: HostLink) => boolean,
+  prefixes: readonly string[],
+): LocalBridges {
   const withOtherPorts = new Set(links.filter((link) => !isContainerPort(link)).map(({ master }) => master));
-  const isLocal = ({ index, name, kind }: HostLink): boolean =>
-    kind === 'bridge' &&
-    isContainerBridge(config, name) &&
-    !withOtherPorts.has(index) &&
-    !uplinksOf(config).includes(name);
+  const isLocal = (link: HostLink): boolean =>
+    link.kind === 'bridge' && isOfRuntime(link) && !withOtherPorts.has(link.index);
 
   const unusual = links.filter((link) => !hasUsualName(link) && isLocal(link)).map(({ name }) => name);
   const exceptions = links.filter((link) => hasUsualName(link) && !isLocal(link)).map(({ name }) => name);
-  const prefixes = localNetworks(config).length > 0 ? PREFIXES : RUNTIME_PREFIXES;
   return {
     names: [...DOCKER_BRIDGES, ...unusual.filter(isMatchable)],
     // Match no prefixes if an exception has a name that nft cannot express, because a prefix would then match

@@ -18,6 +18,7 @@ import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../../../support/steps.ts';
 
 const DOCKERD = '/usr/bin/dockerd';
+const DEPARTURES = expect.stringContaining('10.5.0.0/16 off the default route');
 
 function connectionTo(dst: string): ConntrackEntry {
   const original = { protocol: 6, src: toIp('203.0.113.9'), dst: toIp(dst), srcPort: 40_000, dstPort: 80 };
@@ -49,9 +50,10 @@ describe('a member', () => {
     using close = vi.spyOn(nas.system.kernel, 'close');
     expect(await nas.json('down')).toMatchObject({
       removed: [`${count} routes`, 'device flannel.1', 'firewall rules'],
-      stays: [],
+      stays: [DEPARTURES],
     });
-    expect([ourRoutes(), linkNames(nas), nas.nftables.tables()]).toEqual([[], ['lo', 'eth0', 'docker0'], []]);
+    expect([ourRoutes(), linkNames(nas)]).toEqual([[], ['lo', 'eth0', 'docker0']]);
+    expect(nas.nftables.tables()).toMatchObject([{ name: 'tsflannel-traffic' }]);
     expect([nas.subnetFile, managedNetwork].map(existsSync)).toEqual([true, false]);
     for (const step of [removeFilters, resumeChecks, close]) expect(step).toHaveBeenCalled();
     expect(await nas.json('down')).toMatchObject({ removed: [], changed: false });
@@ -72,6 +74,7 @@ describe('a member', () => {
     const unrelated = connectionTo('10.5.1.2');
     vps.system.conntrack = [connectionTo('247.0.2.1'), unrelated];
     expect((await vps.json('down')).stays).toEqual([
+      DEPARTURES,
       expect.stringMatching(/isolates named.*"tsflannel leave"/),
     ]);
     expect(vps.docker.networks.map(({ Name }) => Name)).toContain('shop');
