@@ -3,7 +3,7 @@
  * that step. A step is anything that changes a host: a rename, a request that is no query, a removal or creation by
  * `docker`, a script on the old host that creates something, and a part of the first and the last pass.
  */
-import type childProcess from 'node:child_process';
+import childProcess from 'node:child_process';
 import { subscribe } from 'node:diagnostics_channel';
 import { writeSync } from 'node:fs';
 import promises from 'node:fs/promises';
@@ -38,11 +38,18 @@ subscribe('child_process', (message) => {
   process.nextTick(() => {
     const line = child.spawnargs.join(' ');
     if (line.includes('--rsh=')) stepInPass(child);
-    if (line.startsWith('ssh ')) stepAfterScript(child);
     if (/^docker (volume (rm|create.* -- shop_data$)|compose up --no-start)/.test(line))
       child.once('exit', () => step(line));
   });
 });
+
+// A script is sent at once, before the message above is handled.
+const { spawn } = childProcess;
+childProcess.spawn = ((...args: Parameters<typeof spawn>) => {
+  const child = spawn(...args);
+  if (args[0] === 'ssh') stepAfterScript(child);
+  return child;
+}) as typeof spawn;
 
 /** The receiver prints its progress once it has begun to write a file. */
 function stepInPass(receiver: childProcess.ChildProcess): void {
