@@ -220,7 +220,8 @@ async function clientFor(socket: string, ownPath: readonly string[]): Promise<st
 }
 
 async function importBusybox(docker: Engine['docker'], directory: string): Promise<void> {
-  const [busybox] = onPath('busybox');
+  // A benchmark runs with its caller's PATH, which lacks the busybox that deploy/prepare/prepare.sh unpacks.
+  const busybox = ['/var/cache/tsflannel-busybox/busybox', ...onPath('busybox')].find(existsSync);
   if (busybox === undefined)
     throw new Error('busybox is missing; see need_tools in deploy/prepare/prepare.sh');
   const bin = join(directory, 'busybox/bin');
