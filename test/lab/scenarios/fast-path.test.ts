@@ -129,10 +129,11 @@ describe('the fast path', () => {
       return (await fastPackets()) > before + 20;
     });
   }
-  const conntrackEntry = async (port: number): Promise<string | undefined> =>
+  /** Matches both ports, because the server's may have been the port of an earlier client, whose entry is still there. */
+  const conntrackEntry = async (clientPort: number | undefined, port: number): Promise<string | undefined> =>
     (await hosts.a.run(['cat', '/proc/net/nf_conntrack']))
       .split('\n')
-      .find((line) => line.includes(` dport=${port} `));
+      .find((line) => line.includes(` sport=${clientPort} dport=${port} `));
 
   test.each([
     ['tcp', 0, 'b'],
@@ -346,12 +347,13 @@ describe('the fast path', () => {
     // Beyond 2 GiB, conntrack would take the reset for an old one.
     await send(IS_LONG ? 3_000 : 10);
     const reset = once(server, 'error');
+    const { localPort } = client;
     client.resetAndDestroy();
     expect(await reset).toMatchObject([{ code: 'ECONNRESET' }]);
     // An agent that stops does not wait for the end of the round.
     if (!IS_LONG) await a.restart();
     await passes('the entry is closed', async () =>
-      expect(await conntrackEntry(port)).toMatch(/ \d\d? CLOSE /),
+      expect(await conntrackEntry(localPort, port)).toMatch(/ \d\d? CLOSE /),
     );
   });
 
@@ -444,11 +446,11 @@ describe('the fast path', () => {
     let bytes = 1;
     await until('the entry has the timeout for unacknowledged data', async () => {
       for (let sent = 0; sent < 8; sent++) await send(++bytes);
-      return / (2\d\d|300) ESTABLISHED/.test((await conntrackEntry(port)) ?? '');
+      return / (2\d\d|300) ESTABLISHED/.test((await conntrackEntry(client.localPort, port)) ?? '');
     });
     if (!IS_LONG) await a.restart();
     await passes('the timeout is five days', async () =>
-      expect(await conntrackEntry(port)).toMatch(/ 43\d{4} ESTABLISHED/),
+      expect(await conntrackEntry(client.localPort, port)).toMatch(/ 43\d{4} ESTABLISHED/),
     );
     for (const socket of [client, server]) socket.destroy();
   });
