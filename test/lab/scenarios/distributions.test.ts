@@ -62,7 +62,7 @@ describe.each(Object.entries(LONG ? ALL : EVERYDAY))('with the tools of %s', (_,
     return { engine, agent: new Agent(host, undefined, { PATH, DOCKER_HOST: `unix://${engine.socket}` }) };
   }
 
-  test('containers ping each other by name, flushed tables return, and down removes all rules', async () => {
+  test('containers ping each other by name, flushed tables return, and down --purge removes all rules', async () => {
     const hosts = await fourHosts(lab);
     await addIpv6(hosts);
     await hosts.router.start([process.execPath, SERVER]).line(/listening/);
@@ -99,6 +99,9 @@ describe.each(Object.entries(LONG ? ALL : EVERYDAY))('with the tools of %s', (_,
 
     await hosts.a.ip('link delete docker0');
     await a.agent.json(['down', '--yes']);
+    // A member keeps the departure filter of each address family.
+    expect((await nft('list ruleset')).match(/tsflannel\S*/gi)).toEqual(Array(2).fill('tsflannel-traffic'));
+    await a.agent.json(['down', '--purge', '--yes']);
     expect(await nft('list ruleset')).not.toMatch(/tsflannel/i);
   });
 });
