@@ -54,7 +54,8 @@ export class FlushFilter {
 
   /** Notes new drops. The pass of the firewall that follows shows whether the table was missing. */
   beforePass(): void {
-    const [drops, nowMs] = [this.#drops, performance.now()];
+    const drops = this.#drops;
+    const nowMs = performance.now();
     if (drops !== this.#knownDrops && nowMs > this.#repairedAtMs + LATE_PACKETS_MS)
       this.#unexplainedSinceMs ??= nowMs;
     this.#knownDrops = drops;

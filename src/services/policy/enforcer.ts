@@ -100,13 +100,7 @@ export class Enforcer implements Feature {
   /** Why the kernel lacks the rules for one of these networks or its containers; null if it has them all. */
   failureOn(networkIds: readonly string[]): Problem | null {
     if (this.#obstacle !== null) return problem('policy-outdated', { cause: this.#obstacle });
-    const { claim } = this.#tables;
-    // Without any policy, nft's error counts only if the tables of the last one may still be in the kernel.
-    const error = this.#networks?.length
-      ? (claim.error ?? this.#writer.error)
-      : claim.choice === null
-        ? claim.error
-        : null;
+    const error = this.#policyError();
     if (error !== null) return problem('policy-not-applied', { reason: messageOf(error) });
     const unbound = this.#bindings.unbound.filter(({ networkId }) => networkIds.includes(networkId));
     const containers = unbound.map(({ name }) => name);
@@ -196,6 +190,14 @@ export class Enforcer implements Feature {
       bound.filter(({ port }) => !knownPorts.has(port)),
     );
     if (!hasNewSettings) await this.denials.collect(allPolicyNetworks(catalog));
+  }
+
+  /** Why the policies' tables are not in the kernel as wanted; null if they are. */
+  #policyError(): unknown {
+    const { claim } = this.#tables;
+    if (this.#networks?.length) return claim.error ?? this.#writer.error;
+    // Without any policy, nft's error counts only if the tables of the last one may still be in the kernel.
+    return claim.choice === null ? claim.error : null;
   }
 
   async #writeOnlyPorts(): Promise<void> {

@@ -63,7 +63,7 @@ describe('named networks and a firewall flush', () => {
     arrives({ from, to: db.namespace, destination: db.address }, isExpected);
   const farReachesDb = (): Promise<void> =>
     until('a remote container of the network gets through', () => reachesDb(far.namespace, false));
-  const outsiders = (): Promise<readonly boolean[]> =>
+  const othersReachDb = (): Promise<readonly boolean[]> =>
     Promise.all([other.namespace, shared, external].map((from) => reachesDb(from, false)));
   const postrouting = (rule: string): Promise<string> =>
     nft(`table ip admin { chain late { type filter hook postrouting priority 1000; ${rule} ; }; }`);
@@ -78,7 +78,7 @@ describe('named networks and a firewall flush', () => {
     a.program.kill('SIGSTOP');
     try {
       await nft(command);
-      expect(await outsiders()).toEqual([false, false, false]);
+      expect(await othersReachDb()).toEqual([false, false, false]);
       expect(await Promise.all([near.namespace, a.host].map((from) => reachesDb(from, true)))).toEqual([
         true,
         true,
@@ -158,7 +158,7 @@ describe('named networks and a firewall flush', () => {
     await postrouting('meta priority set 0:1');
     await farReachesDb();
     await a.reports(PROBLEM, { text: 'the flush filter is off' });
-    expect(await outsiders()).toEqual([false, false, false]);
+    expect(await othersReachDb()).toEqual([false, false, false]);
     await nft('delete table ip admin');
   });
 
@@ -168,6 +168,6 @@ describe('named networks and a firewall flush', () => {
     await a.ready(a.host.start(withoutBpf, { env: a.env }));
     await a.reports(PROBLEM, { text: 'EPERM', fix: 'CAP_BPF' });
     await farReachesDb();
-    expect(await outsiders()).toEqual([false, false, false]);
+    expect(await othersReachDb()).toEqual([false, false, false]);
   });
 });

@@ -42,15 +42,12 @@ it('trusts the log only where 1.3.0 has left policy rules', async () => {
 it.each([
   ['older-agent', 'logged'],
   [null, NOTHING_CONFIRMED],
-] as const)(
-  'discards the file for good after a rollback has left the rules of %s',
-  async (rules, earlier) => {
-    const { open } = host();
-    (await open()).save(SAVED);
-    expect((await open(rules)).earlier).toBe(earlier);
-    expect((await open()).earlier).toBe(NOTHING_CONFIRMED);
-  },
-);
+] as const)('deletes the file after a rollback has left the rules of %s', async (rules, earlier) => {
+  const { open } = host();
+  (await open()).save(SAVED);
+  expect((await open(rules)).earlier).toBe(earlier);
+  expect((await open()).earlier).toBe(NOTHING_CONFIRMED);
+});
 
 it('logs a failed write instead of ending the agent', async () => {
   const { open, path, log } = host();

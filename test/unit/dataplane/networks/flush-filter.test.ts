@@ -68,7 +68,7 @@ test.each<[string, () => Promise<void>, () => Promise<void>]>([
   expect([attached, filter.problems]).toEqual([[4], []]);
 });
 
-test('turns off for good after a drop that no change of the rules explains', async () => {
+test('turns off permanently after a drop that no change of the rules explains', async () => {
   await pass(0, 'updated');
   drops += 1;
   await pass(0);
