@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds (which checks all types), lints and tests. test/long.sh has the long run.
 #
-#   deploy/verify.sh                  the default run, of at most five minutes. As root on Debian it includes real
+#   deploy/verify.sh                  the default run. As root on Debian it includes real
 #                                     kernels and Docker, and installs what those tests need
 #   deploy/verify.sh --full           the whole regular suite, with what it needs; needs root on Debian
 #   deploy/verify.sh --unprivileged   all tests that need no privileges; installs only npm packages
