@@ -2,7 +2,9 @@
 import { dirname, join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { SET_STAMP } from '../../../src/linux/firewall/marks.ts';
+import { NetlinkHandle } from '../../../src/linux/netlink/handle.ts';
 import { StampFilter } from '../../../src/linux/stamp-filter.ts';
+import { hasOnlyOwnFilters } from '../../../src/linux/tc-filters.ts';
 import { until } from '../../support/eventually.ts';
 import { executable } from '../../support/lab/agent.ts';
 import { inNamespace } from '../../support/lab/in-namespace.ts';
@@ -58,6 +60,17 @@ test('returns after another program has deleted it, even if the kernel refuses i
   await expect(filter.attachTo(bridges)).rejects.toMatchObject({ name: 'NetlinkError' });
   expect(await passes(false)).toBe(false);
   await tc('qdisc delete dev br1 ingress');
+});
+
+test('does not count as a foreign filter for the fast path, and leaves a foreign one in place', async () => {
+  const filter = open();
+  const netlink = inNamespace(host.netns, () => new NetlinkHandle());
+  onTestFinished(() => netlink.close());
+  await filter.attachTo(bridges);
+  await tc('filter add dev br1 ingress protocol ip u32 match ip protocol 1 0xff');
+  expect(await Promise.all(bridges.map((index) => hasOnlyOwnFilters(netlink, index)))).toEqual([false, true]);
+  await filter.close();
+  expect(await tc('filter show dev br1 ingress')).toContain('u32');
 });
 
 test('drops nothing once its process is killed', async () => {
