@@ -152,6 +152,16 @@ describe.each([
     ]);
   });
 
+  test('a container on that network reaches a remote one only once it is on the shared network too', async () => {
+    await runOnPodman('p-both', 'local', '--cap-add=NET_ADMIN');
+    const gateway = addressOf('p-both').replace(/\d+$/, '1');
+    await podman('exec', 'p-both', 'busybox', 'ip', 'route', 'add', addressOf('d-cache'), 'via', gateway);
+    expect(await connect('p-both', addressOf('d-cache'))).toBe('');
+    await podman('network', 'connect', 'tsflannel', 'p-both');
+    await reaches('p-both', addressOf('d-cache'), 'd-cache');
+    await podman('rm', '--force', '--time=0', 'p-both');
+  });
+
   test("a container on both networks gets the cluster's names through either gateway, and its neighbours come first", async () => {
     await podman('network', 'connect', 'local', 'p-web');
     await runOnDocker('d-twin', 'tsflannel', '--network-alias', 'p-other');

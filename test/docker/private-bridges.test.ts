@@ -97,6 +97,14 @@ test('both verdicts hold without the agent, and under one that cannot reach Dock
   await expectVerdicts();
 
   await agent.stop();
+});
+
+test('with Docker 28, the next holder of a permitted address is kept out even while the agent is stopped', async () => {
+  const { agent, engine, shell } = host('a');
+  await shell('docker rm --force both');
+  const { namespace } = await engine.runContainer('next', ['--network=private', '--ip=172.30.0.9']);
+  expect(await seenAs(namespace, host('c').agent.host.address, PUBLISHED)).toBe(agent.host.address);
+  expect(await isBlocked(namespace, server.address)).toBe(true);
   await agent.agent();
 });
 

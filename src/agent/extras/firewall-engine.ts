@@ -12,6 +12,6 @@ export function firewallEngine({ state, containers }: EngineWatcher): FirewallEn
   const networks = state.networks.map(({ containers: _, ...network }) => network);
   const multihomed = containers
     .filter(({ state, endpoints }) => state !== 'stopped' && endpoints.length > 1)
-    .map(({ endpoints }) => endpoints.flatMap(({ addresses }) => addresses));
+    .map(({ endpoints }) => endpoints.filter(({ addresses }) => addresses.length > 0));
   return { version, firewallBackend, networks, multihomed };
 }

@@ -14,8 +14,9 @@ import { Worker } from '../../lib/async/worker.ts';
 import { RecentRepairs } from '../../lib/collections/recent-repairs.ts';
 import type { BridgeRange } from '../../lib/net/bridges.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
-import { FAMILIES, type Family, type Ip, parseIp } from '../../lib/net/ip.ts';
+import { FAMILIES, type Family, type Ip } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
+import { type Mac, parseMac } from '../../lib/net/mac.ts';
 import { type Exec, exec } from '../../linux/firewall/exec.ts';
 import type { IptablesLack } from '../../linux/firewall/iptables/iptables-text.ts';
 import { NftTables } from '../../linux/firewall/nft/nft-tables.ts';
@@ -63,7 +64,7 @@ import type { Departures } from './rules/departure-filter.ts';
 import type { DockerBridges } from './rules/foreign/kernel-rules.ts';
 import { type FilterFound, NOTHING_MISSING } from './rules/iptables/iptables-filter.ts';
 import { findLocalBridges } from './rules/main/local-bridges.ts';
-import { ALSO_SHARED_SET, alsoSharedAddresses } from './rules/main/private-bridges.ts';
+import { ALSO_SHARED_SET, alsoSharedMacs } from './rules/main/private-bridges.ts';
 import { restrictedNetworks } from './rules/restricted/restriction-tables.ts';
 import { withNetworks } from './rules/variants.ts';
 
@@ -184,7 +185,7 @@ export class HostFirewall implements Firewall {
   /** The input of the last `apply`; null before the first, and after `remove`. */
   #input: Input | null = null;
   /** The previous agent's `alsoShared`. It holds until the runtime responds, so that a restart cuts no container off. */
-  #inheritedShared: readonly Ip[] = [];
+  #inheritedShared: readonly Mac[] = [];
   readonly #iptablesRepairs = new RecentRepairs();
   readonly #enqueue = serial();
 
@@ -270,9 +271,9 @@ export class HostFirewall implements Firewall {
   inherit(families: readonly Family[], networks: readonly NetworkNeeds[]): Promise<Inherited> {
     return this.#enqueue(async () => {
       const earlier = await Promise.all(FAMILIES.map((f) => this.#families[f].main.claim.inspect()));
-      this.#inheritedShared = earlier
-        .flatMap((table) => table.elements(ALSO_SHARED_SET))
-        .flatMap((text) => parseIp(text) ?? []);
+      this.#inheritedShared = [
+        ...new Set(earlier.flatMap((table) => table.elements(ALSO_SHARED_SET))),
+      ].flatMap((text) => parseMac(text) ?? []);
 
       const unfiltered: Family[] = [];
       for (const f of families) if (!(await this.#families[f].hasMainTable())) unfiltered.push(f);
@@ -422,7 +423,7 @@ export class HostFirewall implements Firewall {
       ...given,
       foreignBridges: findForeignBridges(given, interfaces.links),
       localBridges: findLocalBridges(given, interfaces.links),
-      alsoShared: given.engine === null ? this.#inheritedShared : alsoSharedAddresses(given),
+      alsoShared: given.engine === null ? this.#inheritedShared : alsoSharedMacs(given),
     };
     if (!restrictedNetworks(given).some(({ egress }) => egress === 'internet')) return config;
     const memberIps = given.families.flatMap((family) => family.memberIps);

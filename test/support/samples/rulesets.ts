@@ -12,6 +12,7 @@ import {
   formerSubnets,
   localNetworks,
 } from '../../../src/dataplane/firewall/rules/config.ts';
+import { departureTables } from '../../../src/dataplane/firewall/rules/departure-filter.ts';
 import { forwardChainRules, repair } from '../../../src/dataplane/firewall/rules/iptables/iptables-filter.ts';
 import {
   type RawAccepts,
@@ -114,6 +115,7 @@ const VXLAN = { port: 8472, vni: 1 };
 
 /** A dual-stack host with VXLAN, a draining subnet and every option. */
 export const PLAIN: FirewallConfig = {
+  alsoShared: [mac(20), mac(21)],
   families: [
     {
       ...IPV4,
@@ -402,7 +404,13 @@ export const NFT_SAMPLES: Record<TableName, Record<string, readonly Table[]>> = 
       51_820,
     ),
   },
-  'tsflannel-traffic': { traffic: PLAIN.families.flatMap((family) => trafficTables(PLAIN, family)) },
+  'tsflannel-traffic': {
+    traffic: PLAIN.families.flatMap((family) => trafficTables(PLAIN, family)),
+    'traffic-departures': departureTables({
+      ranges: [IPV4.network, IPV4.subnet, toCidr('10.4.9.0/24'), IPV6.network],
+      bridges: { names: ['docker0', 'tsfl0'], prefixes: ['br-'], exceptions: ['br-lan'] },
+    }),
+  },
   'tsflannel-fast': { fast: admissionTables(4, [toCidr('10.5.0.0/16'), toCidr('10.6.0.0/15')]) },
   'tsflannel-fast6': { fast6: admissionTables(6, [toCidr('fd05::/48')]) },
 };

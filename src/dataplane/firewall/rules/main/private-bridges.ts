@@ -7,9 +7,10 @@
  * agent knows that it is on the shared network too, and its retransmission then succeeds.
  */
 import { cidrContains, cidrLength, cidrOf, cidrSize } from '../../../../lib/net/cidr.ts';
-import { type Ip, ipFromBigInt, sortedIps } from '../../../../lib/net/ip.ts';
+import { type Ip, ipFromBigInt } from '../../../../lib/net/ip.ts';
+import type { Mac } from '../../../../lib/net/mac.ts';
 import { regularChain, type Table } from '../../../../linux/firewall/nft/nft-description.ts';
-import { FAMILY_WORDS, growingSet } from '../../../../linux/firewall/nft/nft-text.ts';
+import { growingSet } from '../../../../linux/firewall/nft/nft-text.ts';
 import { containerSubnets, type FirewallConfig, peerSources } from '../config.ts';
 import { localBridgeRules } from './local-bridges.ts';
 import { type Context, containerBridge } from './table-context.ts';
@@ -19,31 +20,34 @@ export const PRIVATE_BRIDGES_CHAIN = 'tsf-private-bridges';
 export const ALSO_SHARED_SET = 'tsf-also-shared';
 
 /**
- * The other addresses of the containers on the shared network. Such a container sends from one of them if its default
- * route is on another network.
+ * The MACs that the shared network's containers have on other networks, where their default route may be. Unlike an
+ * address, a MAC does not pass to the next container, except with Docker before 28.
  */
-export function alsoSharedAddresses({ engine, families }: FirewallConfig): readonly Ip[] {
+export function alsoSharedMacs({ engine, families }: FirewallConfig): readonly Mac[] {
   const subnets = families.flatMap(containerSubnets);
-  const isShared = (ip: Ip): boolean => subnets.some((subnet) => cidrContains(subnet, ip));
-  return (engine?.multihomed ?? [])
-    .filter((addresses) => addresses.some(isShared))
-    .flatMap((addresses) => addresses.filter((ip) => !isShared(ip)));
+  const isShared = ({ addresses }: { readonly addresses: readonly Ip[] }): boolean =>
+    addresses.some((ip) => subnets.some((subnet) => cidrContains(subnet, ip)));
+  const macs = (engine?.multihomed ?? [])
+    .filter((endpoints) => endpoints.some(isShared))
+    .flatMap((endpoints) => endpoints.filter((each) => !isShared(each)))
+    .flatMap(({ mac }) => mac ?? []);
+  return [...new Set(macs)].sort();
 }
 
 /** The chain for first packets from outside the container network to another host's subnet, with its set. */
 export function privateBridgeFilter(context: Context): Pick<Table, 'sets' | 'chains'> {
-  const { config, family, f, ip } = context;
+  const { config, family, ip } = context;
   const sharedBridge = containerBridge(context);
   const chain = regularChain(PRIVATE_BRIDGES_CHAIN, [
     'ct status expected,dnat return',
-    `${ip} saddr @${ALSO_SHARED_SET} return`,
+    `ether saddr @${ALSO_SHARED_SET} return`,
     ...(family.allowedSources ? [`${ip} saddr @tsf-allowed-sources return`] : []),
     // A VPN container on the shared network may pass on its clients' packets.
     ...(sharedBridge === null ? [] : [`iifname ${sharedBridge} return`]),
     `${toHostItself(context)} return`,
     ...localBridgeRules(config.localBridges, 'drop'),
   ]);
-  const set = growingSet(ALSO_SHARED_SET, FAMILY_WORDS[f].type, sortedIps(config.alsoShared ?? [], f));
+  const set = growingSet(ALSO_SHARED_SET, 'ether_addr', config.alsoShared ?? []);
   return { sets: [set], chains: [chain] };
 }
 
