@@ -384,11 +384,19 @@ export class NameService implements Feature {
   #interception(): Interception | null {
     const { subnets, hasDns } = this.#catalog.settings;
     if (!hasDns) return null;
-    this.#selection = selectNames(this.#scope.directory, this.containers, this.#usage, this.#selection);
+    this.#selection = selectNames(
+      this.#scope.directory,
+      this.containers,
+      this.#usage,
+      this.#selection,
+      this.#settings.searchDomains,
+    );
     return {
       subnets: [...subnets, ...this.#attribution.foreignSources],
       networks: this.#catalog.settings.networks.named,
       names: this.#selection.shards,
+      heldOn: this.#selection.heldOn,
+      addressesOn: (network) => this.#attribution.addressesOn(network),
       takesAll: !this.#selection.coverage.isComplete,
       dnsServers: this.#attribution.dnsServers,
       nonMembers: this.#attribution.nonMembers,

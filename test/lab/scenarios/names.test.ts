@@ -65,7 +65,7 @@ describe('container DNS', () => {
   useLab(async (made) => {
     lab = made;
     const { router, a, b } = await fourHosts(lab);
-    resolver = router.start([process.execPath, SERVER, '0.0.0.0', 'nas.lan', 'www.a', 'printer']);
+    resolver = router.start([process.execPath, SERVER, '0.0.0.0', 'nas.lan', 'www.a', 'printer', 'box2.lan']);
     await resolver.line(/listening/);
     await b
       .start([process.execPath, SERVER, OWN_RESOLVER, 'nas', '11.1.99.10.in-addr.arpa'])
@@ -414,6 +414,43 @@ describe('container DNS', () => {
     await agent.host.run(['nft', 'flush set ip tsflannel-names tsf-recent']);
     for (const sender of [boxes[0], agent.host])
       expect(await sender.run([process.execPath, '-e', FIRST_RESPONSE, 'box2', 'b'])).toBe('b\n');
+  });
+
+  test('holds a name for the containers of its network although another client gets it from upstream', async () => {
+    const [agent] = agents;
+    await agent.agent();
+    await known('box2');
+    expect(await query(agent.host, RESOLVER, 'box2')).toBe('3 0');
+    await until('the table has noted that', async () =>
+      (await agent.host.run(['nft', 'list table ip tsflannel-names'])).includes('tsf-on-shared-6'),
+    );
+    await agent.stop();
+    await agent.host.run(['nft', 'flush set ip tsflannel-names tsf-recent']);
+    expect(await boxes[0].run([process.execPath, '-e', FIRST_RESPONSE, 'box2', 'b'])).toBe('b\n');
+    expect(await query(agent.host, RESOLVER, 'box2')).toBe('3 0');
+  });
+
+  test('a client that goes on to its search domain finds no LAN machine either, even if the agent returns meanwhile', async () => {
+    const [agent] = agents;
+    const [box] = boxes;
+    agent.host.resolvConf(`search lan\nnameserver ${RESOLVER}\n`);
+    await agent.agent();
+    await known('box2');
+    await agent.stop();
+    await agent.host.run(['nft', 'flush set ip tsflannel-names tsf-sought']);
+    const dnsOptions = 'options ndots:0 timeout:1 attempts:1';
+    box.resolvConf(`nameserver ${RESOLVER}\nsearch lan\n${dnsOptions}\n`);
+    expect(await resolve(box, 'box2.lan')).toBe('192.0.2.1');
+    expect(await resolve(box, 'box2')).toBe('');
+    // Neither another held name in that domain nor another client is affected.
+    expect([await resolve(box, 'nas.lan'), await resolve(client, 'box2.lan')]).toEqual([
+      '192.0.2.1',
+      '192.0.2.1',
+    ]);
+
+    await agent.agent();
+    await known('box2');
+    expect(await resolve(box, 'box2.lan')).toBe('');
   });
 
   /** Waits for the end of a DNS client, and resolves with its answers. */

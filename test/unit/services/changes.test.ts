@@ -37,7 +37,8 @@ test('after any changes and lookups, services and names equal those of a fresh s
       const fresh = shop.fresh();
       selection = namesOf(catalog, usage, selection);
       expect(catalog.services).toEqual(fresh.services);
-      expect(selection.shards).toEqual(namesOf(fresh, usage).shards);
+      const { shards, heldOn } = namesOf(fresh, usage);
+      expect([selection.shards, selection.heldOn]).toEqual([shards, heldOn]);
     }
   });
   fc.assert(property, RUNS);

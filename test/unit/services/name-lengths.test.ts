@@ -13,6 +13,8 @@ function tablesOfOneAgent(): (...names: readonly string[]) => Table {
     takesAll: false,
     dnsServers: [],
     nonMembers: [],
+    heldOn: [],
+    addressesOn: () => [],
   };
   return (...names) =>
     namesTables({ ...host, names: [new Map(names.map((name) => [name, 'held']))] }, lengths)(4, 'rewrite');

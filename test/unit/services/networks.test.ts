@@ -17,6 +17,7 @@ import { ownedNamesOf } from '../../../src/services/catalog/local/owned-names.ts
 import { published } from '../../../src/services/catalog/local/published.ts';
 import { servicesOf } from '../../../src/services/catalog/services.ts';
 import type { Query } from '../../../src/services/dns/intercept/interceptor.ts';
+import { selectNames } from '../../../src/services/dns/intercept/name-selection.ts';
 import { namingProblems } from '../../../src/services/dns/problems.ts';
 import { requireOneOwner } from '../../../src/services/dns/resolve/ambiguous-name.ts';
 import { Directory } from '../../../src/services/dns/resolve/directory.ts';
@@ -562,6 +563,29 @@ test.each([
   expect(action()).toBe('held');
   await ask('o', 'sdb');
   expect(action()).toMatch(/^delayed/);
+});
+
+test('a name that another network may need from upstream stays held on its own network', async () => {
+  const { ask, scope, containers, usage } = cluster(['s staging', 'o tsflannel'], THERE.slice(0, 2));
+  const networksOf = (name: string) =>
+    selectNames(scope.directory, containers, usage).heldOn.flatMap((shard) => shard.get(name) ?? []);
+  const staging = `${BYTE['staging']}`.repeat(10);
+  expect(networksOf('sdb')).toEqual([staging]);
+  await ask('s', 'sdb');
+  expect(networksOf('sdb')).toEqual([]);
+  await ask('o', 'sdb');
+  expect([networksOf('sdb'), networksOf('pdb'), networksOf('b')]).toEqual([[staging], [], []]);
+});
+
+test("held names are listed in the search domains, but for root only until the host's own clients need them", () => {
+  const { scope, containers, usage } = cluster(['s staging'], THERE.slice(0, 2));
+  const actions = (...names: readonly string[]) => {
+    const all = interceptedNames(scope.directory, containers, usage, undefined, ['lan']);
+    return names.map((name) => all.get(name));
+  };
+  expect(actions('sdb.lan', 'pdb.lan', 'b.lan')).toEqual(['searched', undefined, undefined]);
+  usage.passedOn.set('sdb.lan', true);
+  expect(actions('sdb.lan')).toEqual(['searched-for-containers']);
 });
 
 test('a lookup of a service waits for its address, and is not denied', async () => {

@@ -22,8 +22,8 @@ import {
   serviceFacts,
   usageFacts,
 } from './name-facts.ts';
-import { type Audience, audienceOf, outageActionsOf } from './outage-actions.ts';
-import type { OutageAction } from './ruleset.ts';
+import { type Audience, audienceOf, type OutagePlan, outagePlanOf } from './outage-actions.ts';
+import type { NetworkNames, OutageAction } from './ruleset.ts';
 
 /** The most containers whose names are listed. A longer list would take every host too much memory and time to load. */
 const LISTED_CONTAINERS_MAX = 2_048;
@@ -38,6 +38,8 @@ export interface NameSelection {
    * `released`.
    */
   readonly shards: readonly ReadonlyMap<string, OutageAction>[];
+  /** The names of each shard that stay held on their own networks. */
+  readonly heldOn: readonly NetworkNames[];
   readonly coverage: Coverage;
   readonly audience: Audience;
   readonly sources: readonly Source[];
@@ -55,15 +57,16 @@ export function hasTooManyNames({ hosts, services }: Directory): boolean {
 
 /**
  * Selects the names to intercept, each with its outage action. `previous` is the last selection, and only
- * saves work.
+ * saves work. `searchDomains` are the host's.
  */
 export function selectNames(
   directory: Directory,
   containers: readonly LocalContainer[],
   usage: RecentUsage,
   previous?: NameSelection,
+  searchDomains: readonly string[] = [],
 ): NameSelection {
-  const audience = reuse(previous?.audience, audienceOf(containers));
+  const audience = reuse(previous?.audience, audienceOf(containers, searchDomains));
   const coverage = reuse(previous?.coverage, {
     isComplete: !hasTooManyNames(directory),
     dockerNetworks: dockerNetworks(directory, containers),
@@ -77,14 +80,17 @@ export function selectNames(
   ];
 
   const isComparable = audience === previous?.audience && coverage === previous.coverage;
-  const shards = Array.from({ length: SHARDS }, (_, shard) => {
-    const before = previous?.shards[shard];
+  const plans = Array.from({ length: SHARDS }, (_, shard): OutagePlan => {
+    const [actions, heldOn] = [previous?.shards[shard], previous?.heldOn[shard]];
+    const before = actions && heldOn && { actions, heldOn };
     const lists = listsIn(sources, shard);
     if (before && isComparable && haveSameItems(listsIn(previous.sources, shard), lists, areSameFacts))
       return before;
-    return reuse(before, outageActionsOf(concat(lists), audience, coverage.isComplete));
+    const plan = outagePlanOf(concat(lists), audience, coverage.isComplete);
+    return { actions: reuse(actions, plan.actions), heldOn: reuse(heldOn, plan.heldOn) };
   });
-  return { shards, coverage, audience, sources };
+  const [shards, heldOn] = [plans.map((plan) => plan.actions), plans.map((plan) => plan.heldOn)];
+  return { shards, heldOn, coverage, audience, sources };
 }
 
 const ownedSource = cached((keys: CatalogHost['ownedNames']) => byShard(ownedFacts(keys)));

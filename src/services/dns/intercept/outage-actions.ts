@@ -3,13 +3,17 @@
  * (discarded, so that clients retry), `delayed` (discarded at first) or `released` to the resolver while no agent
  * runs. Pure.
  */
+import { isShortId } from '../../../cluster/state/containers/names.ts';
+import { usableSearchDomains } from '../../../runtime/containers/resolver-settings.ts';
 import type { Client, LocalContainer } from '../../catalog/local/local-container.ts';
 import { splitName } from '../../catalog/name-grammar.ts';
 import type { Fact, FactKind } from './name-facts.ts';
-import type { OutageAction } from './ruleset.ts';
+import type { NetworkNames, OutageAction } from './ruleset.ts';
 
 /** The longest name that DNS allows. */
 const NAME_LENGTH_MAX = 253;
+/** The most search domains in which names are listed. Each adds as many names again. */
+const SEARCH_DOMAINS_MAX = 3;
 
 type ClientKind = Pick<Client, 'getsShortNames' | 'isOnNetwork' | 'networks'>;
 
@@ -21,11 +25,24 @@ export interface Audience {
    * run by root.
    */
   readonly forwarded: readonly ClientKind[];
+  /** The domains in which those clients look for a short name after its own query has failed. */
+  readonly searchDomains: readonly string[];
 }
 
-export function audienceOf(containers: readonly LocalContainer[]): Audience {
+/** What happens to the queries for some names while no agent runs. */
+export interface OutagePlan {
+  readonly actions: ReadonlyMap<string, OutageAction>;
+  /** The `delayed` names that stay held all the same for the containers of their own networks. */
+  readonly heldOn: NetworkNames;
+}
+
+export function audienceOf(containers: readonly LocalContainer[], hostDomains: readonly string[]): Audience {
   const forwarded = containers.filter(({ isRunning, usesDockerDns }) => isRunning && usesDockerDns);
-  return { all: kindsOf(containers), forwarded: kindsOf(forwarded) };
+  const domains = forwarded
+    .filter(({ getsShortNames }) => getsShortNames)
+    .flatMap(({ dnsSearch }) => (dnsSearch.length > 0 ? usableSearchDomains(dnsSearch) : hostDomains));
+  const searchDomains = [...new Set(domains)].slice(0, SEARCH_DOMAINS_MAX);
+  return { all: kindsOf(containers), forwarded: kindsOf(forwarded), searchDomains };
 }
 
 function kindsOf(containers: readonly LocalContainer[]): readonly ClientKind[] {
@@ -40,11 +57,7 @@ function kindsOf(containers: readonly LocalContainer[]): readonly ClientKind[] {
  * name and, for NAME.HOST, about NAME. A later fact overrides an earlier one. `isComplete` is false if the cluster
  * has too many names to list; `running` facts then add no name.
  */
-export function outageActionsOf(
-  facts: readonly Fact[],
-  audience: Audience,
-  isComplete: boolean,
-): ReadonlyMap<string, OutageAction> {
+export function outagePlanOf(facts: readonly Fact[], audience: Audience, isComplete: boolean): OutagePlan {
   const answered = namesWith(facts, 'answered');
   const passedOn = namesWith(facts, 'passed-on');
   const external = namesWith(facts, 'external');
@@ -52,7 +65,7 @@ export function outageActionsOf(
   const hostNames = namesWith(facts, 'host');
   const containerNames = namesWith(facts, 'running', 'owned', 'link', 'local-project');
   const atHosts = namesWith(facts, 'at-host');
-  const { isForeign, servesOthers, isHiddenFromSome } = visibility(facts, audience);
+  const { isForeign, servesOthers, isHiddenFromSome, localNetworksOf } = visibility(facts, audience);
   const servesNetwork = audience.forwarded.some(({ getsShortNames }) => getsShortNames);
   const actions = new Map<string, OutageAction>();
 
@@ -102,7 +115,27 @@ export function outageActionsOf(
     const action = conclusionFrom(fact);
     if (action !== null && fact.name.length <= NAME_LENGTH_MAX) actions.set(fact.name, action);
   }
-  return actions;
+
+  // On the shared network, the name of a stopped service goes upstream for the containers of other projects.
+  const runningOnShared = namesWith(
+    facts.filter(({ network }) => network === undefined),
+    'running',
+  );
+  const isOnlyOursOnShared = (name: string): boolean => runningOnShared.has(name) || !askedUpstream.has(name);
+  const heldOn = new Map<string, readonly Fact['network'][]>();
+  for (const name of containerNames) {
+    const action = actions.get(name) ?? 'released';
+    if (action === 'released' || name.includes('.') || hostNames.has(name)) continue;
+    const networks = localNetworksOf(name).filter((id) => id !== undefined || isOnlyOursOnShared(name));
+    if (action.startsWith('delayed')) heldOn.set(name, networks);
+    if (isShortId(name)) continue;
+    for (const searched of audience.searchDomains.map((domain) => `${name}.${domain}`)) {
+      if (actions.has(searched) || searched.length > NAME_LENGTH_MAX) continue;
+      const isWantedByOthers = askedUpstream.has(name) || passedOn.has(searched);
+      actions.set(searched, isWantedByOthers ? 'searched-for-containers' : 'searched');
+    }
+  }
+  return { actions, heldOn };
 }
 
 interface Visibility {
@@ -112,6 +145,8 @@ interface Visibility {
   readonly servesOthers: (name: string) => boolean;
   /** Whether some container on the cluster's networks cannot resolve this name in the cluster. */
   readonly isHiddenFromSome: (name: string) => boolean;
+  /** The networks of this host's containers on which the name exists. */
+  readonly localNetworksOf: (name: string) => readonly Fact['network'][];
 }
 
 function visibility(facts: readonly Fact[], { all, forwarded }: Audience): Visibility {
@@ -126,7 +161,10 @@ function visibility(facts: readonly Fact[], { all, forwarded }: Audience): Visib
     networksOf.get(name)?.includes(network) ?? true;
   const sees = ({ isOnNetwork, networks }: ClientKind, name: string): boolean =>
     (isOnNetwork && mayBeOn(name, undefined)) || networks.some((id) => mayBeOn(name, id));
+  const named = new Set(all.flatMap(({ networks }) => networks));
+  const local = all.some(({ isOnNetwork }) => isOnNetwork) ? [undefined, ...named] : [...named];
   return {
+    localNetworksOf: (name) => local.filter((id) => networksOf.get(name)?.includes(id)),
     isForeign: (name) => !mayBeOn(name, undefined) && !all.some((client) => sees(client, name)),
     servesOthers: (name) => forwarded.some((client) => !client.getsShortNames || !sees(client, name)),
     isHiddenFromSome: (name) =>

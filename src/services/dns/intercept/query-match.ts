@@ -18,6 +18,7 @@ const PIECE_BYTES = 16;
 const START_BYTES = 3;
 /** The indexes of the `matchDomain` rules that get a length check first, so that short queries leave early. */
 const LENGTH_CHECKS: readonly number[] = [1, 4, 8, 16];
+const KEY_CHARACTERS = 6;
 const CASE_BIT = 0x20;
 const LABEL_LENGTH_MAX = 63;
 /**
@@ -165,6 +166,24 @@ export function matchSecondLabel(first: string, target: ObjectName): readonly st
     return `${payload(at, 1)} ${length} ${payload(rootAt, 1)} 0 ${payload(rootAt + 1, 2)} @${TYPES_SET.name} goto ${target}`;
   });
 }
+
+/**
+ * For each length of a query's first label, a condition and a key that stands for the label: its length and up to six
+ * characters. The key begins a byte before the name, so that it ends within the shortest query. It is no concatenation
+ * with an address, because nft 1.0.2 has none for raw bytes.
+ */
+export const FIRST_LABEL_KEYS: readonly { readonly condition: string; readonly key: string }[] = Array.from(
+  { length: KEY_CHARACTERS },
+  (_, index) => {
+    const length = index + 1;
+    const mask = `00ff${(0xff ^ CASE_BIT).toString(16).repeat(length)}`.padEnd(2 * (2 + KEY_CHARACTERS), '0');
+    return {
+      condition: `${payload(0, 1)} ${length === KEY_CHARACTERS ? '>= ' : ''}${length}`,
+      key: `${payload(-1, 2 + KEY_CHARACTERS)} & 0x${mask.slice(2)}`,
+    };
+  },
+);
+export const FIRST_LABEL_TYPE: string = `typeof ${payload(-1, 2 + KEY_CHARACTERS)}`;
 
 /** Where the pieces of a name begin. The last piece ends with the name, and may overlap the one before. */
 function pieceOffsets(length: number): readonly number[] {

@@ -89,6 +89,15 @@ export class Attribution implements Disposable {
       .flatMap(({ foreign }) => foreign?.addresses.filter((ip) => this.#isForeign(ip)) ?? []);
   }
 
+  /** All addresses from which the containers of a network may send queries; `undefined` is the shared network. */
+  addressesOn(network: string | undefined): readonly Ip[] {
+    return this.#containers
+      .filter(({ isOnNetwork, networks }) =>
+        network === undefined ? isOnNetwork : networks.includes(network),
+      )
+      .flatMap(({ addresses, foreign }) => [...addresses, ...(foreign?.addresses ?? [])]);
+  }
+
   /** The addresses of the containers that get no short names: DNS servers, and those outside the cluster. */
   get dnsServers(): readonly Ip[] {
     return this.#containers
