@@ -11,6 +11,7 @@ import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-
 import { ENGINES } from '../support/docker/docker-engine.ts';
 import { whySays } from '../support/docker/why.ts';
 import { becomes, passes, until } from '../support/eventually.ts';
+import { addressesOpen } from '../support/lab/closed-addresses.ts';
 import { healthy, type Named } from '../support/lab/cluster.ts';
 import { connectPair, Echo } from '../support/lab/echo.ts';
 import { refuses, writeTools } from '../support/lab/firewall-tools.ts';
@@ -93,6 +94,7 @@ describe.each(engines)('a restricted network on Docker $version', (engine) => {
     await allHostsRespond(agent, network);
     await becomes(`the number of containers on ${network}`, known, count);
     for (const _ of ['announced', 'applied']) await agent.ask('networkUpdate', { network, policy });
+    for (const on of ['a', 'b', 'c']) await addressesOpen(host(on).agent.host);
   }
 
   test('without the options there are no further tables, and status says that a label has no effect', async () => {
