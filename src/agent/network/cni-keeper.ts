@@ -51,12 +51,8 @@ export interface CniKeeperOptions {
   readonly log: Log;
 }
 
-interface PodNetwork extends CniLease {
-  readonly isEncrypted: boolean;
-}
-
 /** What the file should hold. It stays `unchanged` while the agent starts, so that the runtime notices no restart. */
-type Goal = PodNetwork | 'withdrawn' | 'unchanged';
+type Goal = CniLease | 'withdrawn' | 'unchanged';
 
 export class CniKeeper {
   readonly #options: CniKeeperOptions;
@@ -165,7 +161,7 @@ export class CniKeeper {
     if (previous !== null && this.#settings === null) await removeKeptFile(root, previous);
   }
 
-  async #publish(settings: CniSettings, lease: PodNetwork): Promise<void> {
+  async #publish(settings: CniSettings, lease: CniLease): Promise<void> {
     const { root, log } = this.#options;
     const { path, replaced } = settings;
     const continued =
@@ -180,12 +176,8 @@ export class CniKeeper {
     const file = readCniFile(root, path);
     const network = withEditsOf(replaced, withChainedPlugins(continued, file), file);
     const mtu = keptMtu(lease.mtu, replaced);
-    // Create the readiness file even if encryption is off: Multus may still have a copy of an earlier configuration
-    // that requires the file.
-    const requiredFile = await markNetworkReady(root, settings);
-    // With encryption, pods cannot start without that file. Otherwise a pod that started before the agent after a boot
-    // would send clear text by the default route.
-    const wanted = { ...lease, mtu, ...(lease.isEncrypted && { requiredFile }) };
+    // After a boot, no pod starts until this file is back. Its packets for other hosts would follow the default route.
+    const wanted = { ...lease, mtu, requiredFile: await markNetworkReady(root, settings) };
     if (await writeKeptFile(root, settings, wanted, network))
       log.info('cni-config-written', `Wrote ${path}.`, { network: network.name, mtu });
     this.#setPublished(network);
@@ -211,7 +203,7 @@ export class CniKeeper {
   }
 
   /** The values of the configuration that follow the lease; null while this host has no lease or no interface. */
-  #lease(ipMasq: boolean): PodNetwork | null {
+  #lease(ipMasq: boolean): CniLease | null {
     const { snapshot, host, iptablesLacks } = this.#options.dataPlane;
     if (snapshot === null || snapshot.own === null || host === null) return null;
     return {
@@ -219,7 +211,6 @@ export class CniKeeper {
       networks: networksOf(snapshot.config),
       mtu: containerMtu(snapshot, host.mtu),
       ipMasq,
-      isEncrypted: snapshot.config.Encryption !== undefined,
       needsNftables: iptablesLacks === 'modules',
     };
   }

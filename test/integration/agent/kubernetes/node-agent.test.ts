@@ -350,11 +350,7 @@ test('an encrypted takeover accepts a DNS server that may be a Service within Ne
   expect((await node.start({}, settings)).lease?.subnet).toBe(podCidr(1));
 });
 
-test('only with encryption, pods need a file that returns after a boot when the agent is ready', async () => {
-  await node.start();
-  expect(keptCni().plugins[0]).not.toHaveProperty('ipam.resolvConf');
-  await node.stop();
-  node.configure({ Backend: { Type: 'wireguard' } });
+test('pods need a file that returns after a boot when the agent is ready', async () => {
   await node.start();
   const required = node.path(`${nodeDirectory(node.host.runDir)}/network-ready`);
   expect(keptCni().plugins[0]).toHaveProperty('ipam.resolvConf', required);
