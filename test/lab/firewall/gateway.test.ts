@@ -54,7 +54,7 @@ let remote: Container;
 let client: Namespace;
 let onPrivateBridge: Namespace;
 /** The containers of other runtimes, in 172.26.0.0/16. */
-let others: Readonly<Record<'nomad' | 'lxc' | 'calico', Namespace>>;
+let others: Readonly<Record<'cni' | 'nomad' | 'lxc' | 'calico', Namespace>>;
 
 /** Without a bridge, the container is attached as Calico does it. */
 async function otherContainer(lab: Lab, third: number, bridge?: string): Promise<Namespace> {
@@ -126,9 +126,10 @@ useLab(async (lab) => {
     'route add default via 172.18.0.1',
   ]);
   others = {
-    nomad: await otherContainer(lab, 1, 'nomad'),
+    cni: await otherContainer(lab, 1, 'cni1'),
     lxc: await otherContainer(lab, 2, 'lxcbr0'),
     calico: await otherContainer(lab, 3),
+    nomad: await otherContainer(lab, 4, 'nomad'),
   };
   await firewallOn(b).firewall.apply(withIpv6(labConfig('10.5.2.0/24', MEMBERS), 2));
 });
@@ -202,14 +203,13 @@ describe('with docker0, and forwarding already on', () => {
     expect(await Promise.all([isBlocked(client, LOCAL), isBlocked(client, REMOTE)])).toEqual([true, true]);
   });
 
-  test("beside a kubelet, the containers of CNI runtimes pass, but neither LXC's nor a client", async () => {
+  test('beside a kubelet, possible pods pass, but neither the containers of Nomad or LXC nor a client', async () => {
     await startGateway('28.2', ['-P FORWARD ACCEPT', '-N KUBE-KUBELET-CANARY', MASQUERADE_OTHERS]);
-    for (const container of [others.nomad, others.calico])
+    for (const container of [others.cni, others.calico])
       expect(await seenAs(container, REMOTE)).toBe(a.address);
-    expect(await Promise.all([isBlocked(others.lxc, REMOTE), isBlocked(client, REMOTE)])).toEqual([
-      true,
-      true,
-    ]);
+    const blocked = [others.nomad, others.lxc, client].map((from) => isBlocked(from, REMOTE));
+    expect(await Promise.all(blocked)).toEqual([true, true, true]);
+    expect(await seenAs(others.nomad, externalHost.address)).toBe(a.address);
   });
 
   /** The firewall of a router that leaves iptables to Docker. */
@@ -322,11 +322,8 @@ test('a container of a CNI runtime does not pass the ingress filter', async () =
   );
   await firewallOn(a).firewall.apply(labConfig('10.5.1.0/24', MEMBERS));
 
-  expect(await seenAs(others.nomad, REMOTE)).toBe(a.address);
-  expect(await Promise.all([LOCAL, '10.5.1.1'].map((to) => isBlocked(others.nomad, to)))).toEqual([
-    true,
-    true,
-  ]);
+  expect(await seenAs(others.cni, REMOTE)).toBe(a.address);
+  expect(await Promise.all([LOCAL, '10.5.1.1'].map((to) => isBlocked(others.cni, to)))).toEqual([true, true]);
 });
 
 test('a router without source NAT drops nothing, and lends its address to no later masquerade', async () => {

@@ -1,6 +1,6 @@
 /**
  * Finds the interfaces of containers that a CNI runtime, such as Nomad or a kubelet, keeps on a network of its own.
- * Like Docker's private bridges, they pass the gateway filter. They do not pass the ingress filter. Pure.
+ * The gateway filter does not take them for clients. They do not pass the ingress filter. Pure.
  */
 
 import { groupBy } from '../../../lib/collections/group-by.ts';
@@ -13,11 +13,12 @@ import type { FirewallConfig, LocalBridges } from '../rules/config.ts';
 import type { SourceNat } from '../rules/foreign/source-nat.ts';
 import { isCardName } from '../rules/iptables/routing-filter.ts';
 import { isContainerPort, isMatchedBy } from '../rules/main/local-bridges.ts';
+import { PRIVATE_CNI_BRIDGES } from '../rules/main/private-bridges.ts';
 import { listedSources, namesSourceIn } from './listed-sources.ts';
 import type { HostInterfaces } from './routing-zones.ts';
 
 /** The usual names of CNI bridges. They are always matched, so that a first container does not wait for the agent. */
-const BRIDGE_NAMES: readonly string[] = ['cbr0', 'kube-bridge', 'nerdctl0', 'nomad'];
+const BRIDGE_NAMES: readonly string[] = ['cbr0', 'kube-bridge', ...PRIVATE_CNI_BRIDGES];
 const BRIDGE_PREFIXES: readonly string[] = ['cni'];
 /**
  * The interface prefixes of pods without a bridge: Azure, Calico, Cilium (two prefixes), AWS, GKE and the plugin

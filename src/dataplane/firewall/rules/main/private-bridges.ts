@@ -10,7 +10,7 @@ import { cidrContains, cidrLength, cidrOf, cidrSize } from '../../../../lib/net/
 import { type Ip, ipFromBigInt } from '../../../../lib/net/ip.ts';
 import type { Mac } from '../../../../lib/net/mac.ts';
 import { regularChain, type Table } from '../../../../linux/firewall/nft/nft-description.ts';
-import { growingSet } from '../../../../linux/firewall/nft/nft-text.ts';
+import { anyOf, growingSet } from '../../../../linux/firewall/nft/nft-text.ts';
 import { containerSubnets, type FirewallConfig, peerSources } from '../config.ts';
 import { localBridgeRules } from './local-bridges.ts';
 import { type Context, containerBridge } from './table-context.ts';
@@ -18,6 +18,8 @@ import { type Context, containerBridge } from './table-context.ts';
 export const PRIVATE_BRIDGES_CHAIN = 'tsf-private-bridges';
 /** The set of `FirewallConfig.alsoShared`. */
 export const ALSO_SHARED_SET = 'tsf-also-shared';
+/** The default bridges of nerdctl and Nomad. Any other CNI bridge may have pods, which must pass. */
+export const PRIVATE_CNI_BRIDGES: readonly string[] = ['nerdctl0', 'nomad'];
 
 /**
  * The MACs that the shared network's containers have on other networks, where their default route may be. Unlike an
@@ -45,6 +47,7 @@ export function privateBridgeFilter(context: Context): Pick<Table, 'sets' | 'cha
     // A VPN container on the shared network may pass on its clients' packets.
     ...(sharedBridge === null ? [] : [`iifname ${sharedBridge} return`]),
     `${toHostItself(context)} return`,
+    `iifname ${anyOf(PRIVATE_CNI_BRIDGES)} drop`,
     ...localBridgeRules(config.localBridges, 'drop'),
   ]);
   const set = growingSet(ALSO_SHARED_SET, 'ether_addr', config.alsoShared ?? []);
