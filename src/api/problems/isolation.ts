@@ -5,6 +5,9 @@ import { defineForRaft, list } from './definition.ts';
 const NETWORK = { name: 'shop', range: '10.6.0.0/16' };
 const CONFLICT = { ...NETWORK, uses: ['the route to 10.6.0.0/20 on tun0'] as readonly string[] };
 
+const MAKE_WRITABLE =
+  'Make the directory writable for the agent (ReadWritePaths= in its unit), and restart the agent.';
+
 export const ISOLATION_PROBLEMS = {
   'named-network-conflict': defineForRaft({
     title: "Named network's range is in use",
@@ -79,7 +82,21 @@ export const ISOLATION_PROBLEMS = {
     ],
     text: ({ path, reason }, runtime) =>
       `Cannot write ${path}: ${reason}. After a boot without the agent, only ${runtime.name}'s own rules protect named networks.`,
-    fix: () =>
-      'Make the directory writable for the agent (ReadWritePaths= in its unit), and restart the agent.',
+    fix: () => MAKE_WRITABLE,
+  }),
+  'rules-missing-at-boot': defineForRaft({
+    title: 'Firewall rules are missing at boot until the agent starts',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D04',
+    examples: [
+      {
+        path: '/etc/systemd/system/docker.service.d/tsflannel-traffic.conf',
+        reason: 'read-only file system',
+      },
+    ],
+    text: ({ path, reason }, runtime) =>
+      `Cannot write ${path}: ${reason}. If ${runtime.name} starts before the agent at a boot, its containers lack that file's firewall rules.`,
+    fix: () => MAKE_WRITABLE,
   }),
 };

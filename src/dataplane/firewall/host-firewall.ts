@@ -2,8 +2,7 @@
  * The firewall of this host: the rules of both address families, and the sysctls. Forwarding is turned on
  * only after the rules that restrict it are in place, and off before they are removed. The current state is
  * always read from the kernel, and the state before our changes is kept in found.json. With a RulesetWatch,
- * no tool is started while no rule changes. A feature that fails is reported and tried again later, and the
- * others go on. Calls are queued.
+ * no tool is started while no rule changes. A feature that fails is tried again later. Calls are queued.
  */
 
 import { isDeepStrictEqual } from 'node:util';
@@ -12,7 +11,6 @@ import type { Problem } from '../../api/status.ts';
 import { serial } from '../../lib/async/serial.ts';
 import { Worker } from '../../lib/async/worker.ts';
 import { RecentRepairs } from '../../lib/collections/recent-repairs.ts';
-import type { BridgeRange } from '../../lib/net/bridges.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
@@ -28,32 +26,20 @@ import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
 import { selectiveExec, WITHOUT_SERVICES } from '../../linux/firewall/selective-exec.ts';
 import { cachingExec } from '../../linux/firewall/tool-cache.ts';
 import type { NftablesCounters } from '../../linux/netlink/firewall/nftables.ts';
-import { isInUserNamespace } from '../../linux/proc/capabilities.ts';
-import { FORWARDING, procSysctls, type Sysctls } from '../../linux/proc/sysctl.ts';
+import { procSysctls, type Sysctls } from '../../linux/proc/sysctl.ts';
 import { broadcastArp } from '../../linux/sockets/arp.ts';
 import type { DeparturesBootFilter, NetworksBootFilter, SubnetBootFilter } from './drivers/boot-filter.ts';
-import { keepDeparturesBootFilter } from './drivers/departure-filter.ts';
 import { Failures } from './drivers/failures.ts';
 import { FamilyDrivers } from './drivers/family-drivers.ts';
-import { applyFamily, type FamilyApplied } from './drivers/family-firewall.ts';
-import { removeFlannelRules, removeFlannelTables } from './drivers/flannel-leftovers.ts';
 import { ForeignCheck, type RouteLookup } from './drivers/foreign-check.ts';
 import { ForeignTables } from './drivers/foreign-tables.ts';
-import { type Isolated, Isolation } from './drivers/isolation.ts';
+import { Isolation } from './drivers/isolation.ts';
 import { KernelSettings } from './drivers/kernel-settings.ts';
-import type { Observed } from './drivers/observed-file.ts';
 import { Records } from './drivers/records.ts';
 import { environmentOf } from './drivers/restrictions.ts';
 import { SubnetFilter } from './drivers/subnet-filter.ts';
 import { readCarried, readRelayedBytes } from './drivers/traffic-counters.ts';
-import {
-  type Firewall,
-  type FirewallRemains,
-  FULL_PROTECTION,
-  type Inherited,
-  type NetworkNeeds,
-  type Protection,
-} from './firewall.ts';
+import type { Firewall, FirewallRemains, Inherited, NetworkNeeds, Protection } from './firewall.ts';
 import { routedLinks } from './inspection/cni-links.ts';
 import type { Ruleset } from './inspection/evaluator.ts';
 import type { HostInterfaces } from './inspection/routing-zones.ts';
@@ -62,11 +48,11 @@ import { findForeignBridges } from './rules/common/bridged-frames.ts';
 import { type FirewallConfig, familyOf, localNetworks } from './rules/config.ts';
 import type { Departures } from './rules/departure-filter.ts';
 import type { DockerBridges } from './rules/foreign/kernel-rules.ts';
-import { type FilterFound, NOTHING_MISSING } from './rules/iptables/iptables-filter.ts';
 import { findLocalBridges } from './rules/main/local-bridges.ts';
 import { ALSO_SHARED_SET, alsoSharedMacs } from './rules/main/private-bridges.ts';
 import { restrictedNetworks } from './rules/restricted/restriction-tables.ts';
 import { withNetworks } from './rules/variants.ts';
+import { distinct, NO_RESULT, RulesPass, type RulesResult } from './rules-pass.ts';
 
 /** The most rounds of one `apply`. Rules that another program keeps undoing wait for the next `apply`. */
 const ROUNDS_MAX = 3;
@@ -127,49 +113,21 @@ interface Settled {
   readonly retryAtMs: number;
 }
 
-/** What a pass over the rules has achieved. */
-interface RulesResult {
-  readonly outcome: Outcome;
-  /** The iptables tools in which our rules were repaired. */
-  readonly repairedTools: readonly string[];
-  readonly protection: Omit<Protection, 'retryAtMs'>;
-  readonly problems: readonly Problem[];
-  /** The families in which forwarding may be turned on. */
-  readonly forwardable: readonly Family[];
-  /** The bridges of the named networks that work. */
-  readonly openNetworks: readonly string[];
-  readonly podBridges: readonly BridgeRange[];
-}
-
-const NO_RESULT: RulesResult = {
-  outcome: 'unchanged',
-  repairedTools: [],
-  protection: FULL_PROTECTION,
-  problems: [],
-  forwardable: [],
-  openNetworks: [],
-  podBridges: [],
-};
-
 export class HostFirewall implements Firewall {
   /** Maintains tsflannel's nftables tables, including the tables of features other than the firewall. */
   readonly tables: NftTables;
   /** A second `NftTables`, for tables whose changes must not wait for changes to `tables`. */
   readonly urgentTables: NftTables;
-  readonly #exec: Exec;
   readonly #foreignTables: ForeignTables;
   readonly #foreignCheck: ForeignCheck;
-  readonly #records: Records;
   readonly #settings: KernelSettings;
-  readonly #sysctls: Sysctls;
   readonly #watch: RuleChanges | null;
   readonly #families: Readonly<Record<Family, FamilyDrivers>>;
   readonly #isolation: Isolation;
-  readonly #subnetFilter: SubnetFilter;
   readonly #counters: Pick<NftablesCounters, 'read'> | null;
   readonly #interfaces: HostFirewallOptions['interfaces'];
   readonly #resolvers: () => readonly Ip[];
-  readonly #adoptsFlannel: boolean;
+  readonly #pass: RulesPass;
   readonly #removal: Removal;
   readonly #departuresBootFilter: DeparturesBootFilter | undefined;
   /** The result of the last pass that has read the rules. */
@@ -197,38 +155,37 @@ export class HostFirewall implements Firewall {
     this.tables = tables;
     this.urgentTables = new NftTables(run, watch, options.isPassive);
 
-    this.#exec = run;
-    this.#sysctls = options.sysctls ?? procSysctls;
+    const sysctls = options.sysctls ?? procSysctls;
     const lookup = options.lookup ?? (async () => null);
     this.#foreignTables = new ForeignTables(run, watch);
-    this.#foreignCheck = new ForeignCheck(this.#foreignTables, this.#sysctls, lookup);
-    this.#records = new Records(options.foundFile, this.#sysctls);
-    this.#settings = new KernelSettings(this.#sysctls, this.#records);
+    this.#foreignCheck = new ForeignCheck(this.#foreignTables, sysctls, lookup);
+    const records = new Records(options.foundFile, sysctls);
+    this.#settings = new KernelSettings(sysctls, records);
     this.#watch = watch;
     this.#counters = options.counters;
     this.#interfaces = options.interfaces;
     this.#resolvers = options.resolvers ?? (() => []);
-    this.#adoptsFlannel = options.adoptsFlannel === true;
     this.#departuresBootFilter = options.departuresBootFilter;
 
     this.#isolation = new Isolation(
       tables,
-      { sysctls: this.#sysctls, broadcastArp: options.broadcastArp ?? broadcastArp },
+      { sysctls, broadcastArp: options.broadcastArp ?? broadcastArp },
       options.bootFilter ?? null,
     );
     this.#families = {
       4: new FamilyDrivers(run, tables, 4, watch, this.#foreignTables),
       6: new FamilyDrivers(run, tables, 6, watch, this.#foreignTables),
     };
-    this.#subnetFilter = new SubnetFilter(this.#families, options.subnetBootFilter ?? null);
-    this.#removal = new Removal({
-      tables,
-      families: this.#families,
-      isolation: this.#isolation,
-      subnetFilter: this.#subnetFilter,
-      records: this.#records,
-      sysctls: this.#sysctls,
-      interfaces: options.interfaces,
+    const subnetFilter = new SubnetFilter(this.#families, options.subnetBootFilter ?? null);
+    const parts = { families: this.#families, isolation: this.#isolation, subnetFilter, records, sysctls };
+    this.#removal = new Removal({ ...parts, tables, interfaces: options.interfaces });
+    this.#pass = new RulesPass({
+      ...parts,
+      exec: run,
+      watch,
+      removal: this.#removal,
+      departuresBootFilter: options.departuresBootFilter,
+      adoptsFlannel: options.adoptsFlannel === true,
     });
   }
 
@@ -401,7 +358,7 @@ export class HostFirewall implements Firewall {
 
       if (!isSettled) {
         this.#foreignChecker?.wake(UNCHECKED_MS_MAX);
-        this.#rules = await this.#applyRules(config, interfaces);
+        this.#rules = await this.#pass.run(config, interfaces, this.#rules.openNetworks);
         for (const tool of this.#rules.repairedTools) repairedTools.add(tool);
         await this.#settings.restoreUnneeded(config);
       }
@@ -447,90 +404,6 @@ export class HostFirewall implements Firewall {
     if (this.#foreignCheck.hasUnconfirmed) this.#foreignChecker?.wake(STABLE_MS);
   }
 
-  async #applyRules(config: FirewallConfig, interfaces: HostInterfaces): Promise<RulesResult> {
-    const failures = new Failures();
-    const families = config.families.map(familyOf);
-    // This reads found.json, so a damaged file ends the pass before anything is changed.
-    const removed = await this.#removal.removeOtherFamilies(families, failures);
-
-    const networks = localNetworks(config).map(({ bridge }) => bridge);
-    const established = networks.filter(
-      (bridge) =>
-        this.#rules.openNetworks.includes(bridge) || interfaces.links.some(({ name }) => name === bridge),
-    );
-    const isolation = await this.#isolation.apply(config, interfaces, established, failures);
-
-    const isolated = withNetworks(config, isolation.bridges);
-    const applied = new Map<Family, FamilyApplied>();
-    for (const f of families) applied.set(f, await this.#applyFamily(f, isolated, interfaces, failures));
-
-    const forwardable = families.filter((f) => applied.get(f)?.mayForward);
-    const flannel =
-      this.#adoptsFlannel && forwardable.length === families.length
-        ? await failures.attempt("Cannot remove flannel's rules", () => this.#removeFlannel(config, families))
-        : 'unchanged';
-
-    if (this.#departuresBootFilter)
-      await keepDeparturesBootFilter(this.#departuresBootFilter, config, interfaces);
-
-    const results = [...applied.values()];
-    const closedNetworks = findClosedNetworks(networks, established, isolation, applied.get(4));
-    return {
-      outcome: combine(removed, isolation.outcome, flannel, ...results.map(({ outcome }) => outcome)),
-      repairedTools: results.flatMap(({ repairedTool }) => repairedTool ?? []),
-      protection: {
-        unfiltered: families.filter((f) => !applied.get(f)?.isFiltered),
-        closedNetworks,
-        failures: failures.problems,
-        networkRulesFailure: isolation.failure,
-        ...(results.some(({ lacksAgentProbes }) => lacksAgentProbes) && { lacksAgentProbes: true }),
-      },
-      problems: distinct(results.flatMap(({ problems }) => problems)),
-      forwardable,
-      openNetworks: networks.filter((bridge) => !closedNetworks.has(bridge)),
-      podBridges: results.flatMap(({ podBridges }) => podBridges),
-    };
-  }
-
-  /** Removes those of flannel's rules that the agent's have replaced. */
-  async #removeFlannel(config: FirewallConfig, families: readonly Family[]): Promise<Outcome> {
-    if (!config.flannelRules) return updatedIf(await removeFlannelRules(this.#exec, this.#watch));
-    const areReplaced = families.every((f) => this.#families[f].flannel.replacesTables);
-    return updatedIf(areReplaced && (await removeFlannelTables(this.#exec, this.#watch)));
-  }
-
-  async #applyFamily(
-    f: Family,
-    config: FirewallConfig,
-    interfaces: HostInterfaces,
-    failures: Failures,
-  ): Promise<FamilyApplied> {
-    const { sysctls, filters } = await this.#records.readFound();
-    const isOn = (await this.#sysctls.read(FORWARDING[f])) !== '0';
-
-    const store = (filter: FilterFound): Promise<void> =>
-      this.#records.storeFound({ sysctls, filters: { ...filters, [f]: filter } });
-    const storeObserved = (observed: Observed): Promise<void> =>
-      this.#records.storeObserved({ [f]: observed });
-
-    const forwardingBy = FORWARDING[f] in sysctls ? 'us' : isOn ? 'others' : 'nobody';
-    const { closed: recorded, ...seen } = (await this.#records.readObserved())[f];
-    const closed =
-      f === 6 ? await this.#subnetFilter.wanted(config, recorded, forwardingBy !== 'others') : undefined;
-    const observed = { ...seen, ...(closed && { closed }) };
-    const filtered = this.#subnetFilter.filtered(closed, interfaces);
-
-    const applied = await applyFamily(
-      this.#families[f],
-      config,
-      { forwardingBy, interfaces, observed, filtered, isInUserNamespace: isInUserNamespace() },
-      { found: filters[f] ?? NOTHING_MISSING, isRecorded: f in filters, store, storeObserved },
-      failures,
-    );
-    if (f === 6) await this.#subnetFilter.keepBootFilter(config, closed, interfaces);
-    return applied;
-  }
-
   async #applySysctls(
     config: FirewallConfig,
     interfaces: HostInterfaces,
@@ -557,30 +430,6 @@ export class HostFirewall implements Firewall {
   }
 }
 
-/**
- * The named networks that must stay blocked, with the causes. A failed update blocks no network that worked
- * before (`established`).
- */
-function findClosedNetworks(
-  bridges: readonly string[],
-  established: readonly string[],
-  isolation: Isolated,
-  ipv4: FamilyApplied | undefined,
-): ReadonlyMap<string, Problem> {
-  const closed = new Map<string, Problem>();
-  for (const bridge of bridges) {
-    const mayStay = established.includes(bridge) && ipv4?.isFiltered;
-    const cause = isolation.bridges.includes(bridge) ? !mayStay && ipv4?.obstacle : isolation.obstacle;
-    if (cause) closed.set(bridge, cause);
-  }
-  return closed;
-}
-
 function isStable({ sinceMs }: Settled): boolean {
   return performance.now() - sinceMs >= STABLE_MS;
-}
-
-/** The problems without duplicates, because both families may report the same one. */
-function distinct(problems: readonly Problem[]): readonly Problem[] {
-  return [...new Map(problems.map((one) => [one.text, one])).values()];
 }

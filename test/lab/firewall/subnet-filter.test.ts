@@ -1,17 +1,25 @@
 /** Which hosts keep the subnet filter after a removal, on a real kernel. test/docker/teardown.test.ts has real engines. */
-import { rmSync } from 'node:fs';
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeEach, expect, onTestFinished, test } from 'vitest';
+import {
+  DeparturesBootFilter,
+  SubnetBootFilter,
+} from '../../../src/dataplane/firewall/drivers/boot-filter.ts';
 import { OBSERVED_FILE } from '../../../src/dataplane/firewall/drivers/observed-file.ts';
+import { HostFirewall } from '../../../src/dataplane/firewall/host-firewall.ts';
 import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
 import { type Exec, exec } from '../../../src/linux/firewall/exec.ts';
+import { DOCKER } from '../../../src/runtime/runtimes.ts';
 import { resetHost } from '../../support/lab/docker-rules.ts';
 import type { Container, Host } from '../../support/lab/lab.ts';
 import {
   firewallOn,
+  interfacesOf,
   labConfig,
   MEMBERS,
   plainContainer,
+  sysctlsOf,
   toolsOf,
   twoHosts,
   withIpv6,
@@ -113,4 +121,38 @@ test('the bridge of pods gets no filter, as in IPv4', async () => {
   await rename('docker0', 'cni0');
   onTestFinished(() => rename('cni0', 'docker0'));
   expect(await firewall().remove()).not.toHaveProperty('filteredSubnets');
+});
+
+test('drop-ins for the next boot that cannot be written are reported until they can', async () => {
+  const root = host.directory;
+  const units = join(root, 'etc/systemd/system');
+  mkdirSync(units, { recursive: true });
+  writeFileSync(join(units, 'docker.service'), '[Service]\n');
+  const dropIns = {
+    subnetBootFilter: new SubnetBootFilter(root),
+    departuresBootFilter: new DeparturesBootFilter(root, DOCKER, 'cluster.json'),
+  };
+  const paths = Object.values(dropIns).map(({ path }) => path);
+  const withDropIns = new HostFirewall({
+    foundFile: join(root, 'run', 'firewall.json'),
+    watch: null,
+    counters: null,
+    exec: tools,
+    sysctls: sysctlsOf(host),
+    interfaces: () => interfacesOf(host),
+    ...dropIns,
+  });
+  const reported = async (): Promise<readonly string[]> => {
+    await withDropIns.apply(DUAL_STACK);
+    return withDropIns.problems
+      .filter(({ code }) => code === 'rules-missing-at-boot')
+      .map(({ text }) => text);
+  };
+
+  // Not even root can replace a directory with a file.
+  for (const path of paths) mkdirSync(path, { recursive: true });
+  expect(await reported()).toEqual(paths.map((path) => expect.stringContaining(`Cannot write ${path}: `)));
+  for (const path of paths) rmSync(path, { recursive: true });
+  expect(await reported()).toEqual([]);
+  expect(Object.values(dropIns).map((dropIn) => dropIn.exists())).toEqual([true, true]);
 });

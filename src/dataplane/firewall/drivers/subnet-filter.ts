@@ -4,6 +4,7 @@
  * without an agent, although it is then Docker that turns forwarding on.
  */
 
+import type { Problem } from '../../../api/status.ts';
 import { cidrContains } from '../../../lib/net/cidr.ts';
 import type { Family } from '../../../lib/net/ip.ts';
 import { bridgesBehindPolicy } from '../inspection/docker-rules.ts';
@@ -18,7 +19,7 @@ import {
   SUBNET_FILTER_CHAIN,
   withOwnSubnets,
 } from '../rules/main/subnet-filter.ts';
-import type { SubnetBootFilter } from './boot-filter.ts';
+import { problemsOfWrite, type SubnetBootFilter } from './boot-filter.ts';
 import type { FamilyDrivers } from './family-drivers.ts';
 
 export class SubnetFilter {
@@ -82,22 +83,16 @@ export class SubnetFilter {
     });
   }
 
-  /**
-   * Updates the drop-in, in case the host loses its agent without `down`. A failed write is ignored, because
-   * `down` writes again.
-   */
+  /** Updates the drop-in, in case the host loses its agent without `down`. Resolves to the problem if that fails. */
   async keepBootFilter(
     { engine }: FirewallConfig,
     closed: ClosedSubnets | undefined,
     interfaces: HostInterfaces,
-  ): Promise<void> {
+  ): Promise<readonly Problem[]> {
     // Keep the drop-in as it is until Docker runs. Docker creates its bridges when it starts, so until then the
     // interfaces may not show all its networks.
-    if (engine === null || engine.isStopped === true) return;
-    try {
-      await this.#bootFilter?.write(this.filtered(closed, interfaces));
-    } catch (error) {
-      if (!(error instanceof Error && 'syscall' in error)) throw error;
-    }
+    const filter = this.#bootFilter;
+    if (filter === null || engine === null || engine.isStopped === true) return [];
+    return await problemsOfWrite(filter, filter.write(this.filtered(closed, interfaces)));
   }
 }
