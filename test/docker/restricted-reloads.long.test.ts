@@ -22,6 +22,7 @@ const HEARTBEAT_MS = 100;
 const DROPPED_MS = 500;
 /** One server keeps sending, one sends first after the repair, and one has a port like a client's. */
 const PORTS = { busy: 7_000, idle: 7_001, high: 61_500 };
+const INBOUND = 'LAN to an enforced network';
 const TABLES = ['tsflannel-networks', 'tsflannel-restricted', 'tsflannel-policy', 'tsflannel-egress'];
 
 interface End {
@@ -69,7 +70,7 @@ useLab(async (lab) => {
   const host = { namespace: machine, address: machine.address };
   const lan = { namespace: neighbour, address: neighbour.address };
   forbidden = {
-    'LAN to an enforced network': [lan, db],
+    [INBOUND]: [lan, db],
     'egress network to its host': [jail, host],
     'egress network to the LAN': [jail, lan],
     'confined project to its host': [project, host],
@@ -158,7 +159,8 @@ test(`five seconds after each of ${FLUSHES} flushes, no forbidden connection is 
 
   process.stdout.write(`${JSON.stringify(counts)}\n`);
   for (const [way, count] of Object.entries(counts)) {
-    expect(count.began, `connections from the ${way} that began`).toBeGreaterThan(0);
+    // The flush filter lets no connection into a named network begin.
+    expect(count.began > 0, `whether connections from the ${way} began`).toBe(way !== INBOUND);
     expect(count.open, `connections from the ${way} that stayed open`).toBe(0);
   }
 });
