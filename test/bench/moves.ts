@@ -35,6 +35,8 @@ const CHANGER =
   'while busybox usleep 100000; do busybox dd if=/dev/urandom of=/data/large bs=8k count=1 seek=$$((RANDOM * 3)) conv=notrunc 2>/dev/null; done';
 /** Adds 500 MB to the table into which the client inserts, so that the last pass has to compare a large file. */
 const ADD_ROWS = `docker compose exec db psql -U shop -c "INSERT INTO rows SELECT -1, repeat(md5(n::text), 60) FROM generate_series(1, 244141) n" -c CHECKPOINT`;
+/** Without it, the first vacuum after the bulk load would rewrite the whole table during the move. */
+const SETTLE = 'docker compose exec db psql -U shop -c "VACUUM FREEZE" -c CHECKPOINT';
 /** Makes the command write its largest resident size in kB to a file when it ends. */
 const REPORT_MEMORY = `--import=data:text/javascript,${encodeURIComponent(
   'import fs from "fs"; process.on("exit", () => fs.writeFileSync("memory", String(process.resourceUsage().maxRSS)))',
@@ -49,7 +51,7 @@ function contents(isShort: boolean): readonly Content[] {
     {
       what: `PostgreSQL with ${halves / 2} GB`,
       services: postgresServices('./data'),
-      fill: Array.from({ length: halves }, () => ADD_ROWS),
+      fill: [...Array.from({ length: halves }, () => ADD_ROWS), SETTLE],
     },
     {
       what: '50,000 small files',
@@ -105,7 +107,7 @@ export async function measureMoves(
       `a=web${on === 'a' ? ',db' : ''} b=web${on === 'b' ? ',db' : ''}${hasWriter ? ',writer' : ''}`;
     await project.spread(placement('a'));
     if (hasWriter) await awaitMoreRows(project);
-    for (const line of fill) await project.shell('a', line);
+    for (const line of fill) await project.shell('a', line, MOVE_TIMEOUT_MS);
 
     const sample = async (program: string, from: string, to: string): Promise<Sample> => {
       await project.shell(from, 'sync -f .', MOVE_TIMEOUT_MS);
