@@ -42,6 +42,7 @@ const bridgePlugin = looseObject({
   ipam: optional(
     looseObject({
       dataDir: optional(string),
+      resolvConf: optional(string),
       subnet: optional(string),
       routes: optional(nullable(array(looseObject({ dst: optional(string) })))),
       ranges: optional(array(array(looseObject({ subnet: string })))),
@@ -66,6 +67,9 @@ const cniMark = openObject({
   inherited: optional(list(string, PLUGINS_MAX)),
 });
 export type CniMark = Parsed<typeof cniMark>;
+
+/** The name of the agent's `requiredFile`. */
+export const READY_FILE = 'network-ready';
 
 /** The values of a configuration that follow the lease. */
 export interface CniLease {

@@ -3,7 +3,7 @@
  * would start afresh, and give new pods the addresses of running pods. Pure.
  */
 import { type Cidr, cidrCovers, cidrsOverlap } from '../../lib/net/cidr.ts';
-import { type CniLease, type CniNetwork, defaultNetwork, subnetsOfCni } from './config.ts';
+import { type CniLease, type CniNetwork, defaultNetwork, READY_FILE, subnetsOfCni } from './config.ts';
 import { type CniFile, isOwnCniFile } from './host-files.ts';
 
 const KEPT_IPAM_KEYS = ['type', 'subnet', 'ranges', 'dataDir', 'routes'];
@@ -65,6 +65,7 @@ export function droppedSettings(
   const { options } = network;
   const ipamParts = [options.ipam ?? {}, ...(options.ipam?.ranges ?? []).flat()];
   const ipamKeys = new Set(ipamParts.flatMap((part) => Object.keys(part)));
+  if (options.ipam?.resolvConf?.endsWith(`/${READY_FILE}`)) ipamKeys.delete('resolvConf');
   const dropped = [...ipamKeys].filter((key) => !KEPT_IPAM_KEYS.includes(key));
   if (options.ipam?.routes?.some(({ dst }) => !networks.some((kept) => kept === dst))) dropped.push('routes');
   for (const range of subnetsOfCni(network))

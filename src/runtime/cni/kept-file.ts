@@ -15,6 +15,7 @@ import {
   type CniMark,
   type CniNetwork,
   cniConfig,
+  READY_FILE,
   subnetsOfCni,
 } from './config.ts';
 import { type CniFile, readCniBytes, readCniFile } from './host-files.ts';
@@ -101,5 +102,5 @@ function markOf({ runDir, replaced }: CniSettings): CniMark {
 }
 
 function readyFile(root: string, { runDir }: CniSettings): string {
-  return join(root, runDir, 'network-ready');
+  return join(root, runDir, READY_FILE);
 }
