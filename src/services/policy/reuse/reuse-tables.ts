@@ -35,10 +35,10 @@ export function ownerPortRules(ports: OwnerPorts): Omit<Table, 'family'> {
     const owners = growingSet(`tsf-owners-${ip}`, `iface_index . ${type}`, pairs);
     return {
       sets: [owned, owners],
-      rule: `oif . ${ip} daddr != @${owners.name} ${ip} daddr @${owned.name} drop`,
+      rules: [`oif . ${ip} daddr @${owners.name} accept`, `${ip} daddr @${owned.name} drop`],
     };
   });
-  const rules = [`meta priority != ${REQUEST_TAG} accept`, ...parts.map(({ rule }) => rule)];
+  const rules = [`meta priority != ${REQUEST_TAG} accept`, ...parts.flatMap((part) => part.rules)];
   return {
     sets: parts.flatMap(({ sets }) => sets),
     chains: [baseChain('tsf-owners', BRIDGE_POSTROUTING.owners, rules)],

@@ -4,7 +4,7 @@
  * packet that ours accepts. Pure.
  */
 
-import { cidrBase, cidrFamily, cidrLength } from '../../../../lib/net/cidr.ts';
+import { cidrBase, cidrFamily } from '../../../../lib/net/cidr.ts';
 import type { Ip } from '../../../../lib/net/ip.ts';
 import { uplinksOf } from '../../../../lib/net/uplinks.ts';
 import { FORWARD, INPUT, POSTROUTING, PREROUTING } from '../../../../linux/firewall/hooks.ts';
@@ -59,6 +59,7 @@ import {
   ECHO_REQUEST,
   networkParts,
   outsideNetwork,
+  subnetMatch,
 } from './table-context.ts';
 import { tunnelNatChain, tunnelRechecks } from './tunnel-nat.ts';
 
@@ -156,7 +157,9 @@ function preroutingChain(context: Context, lookups: readonly SetLookup[], bridge
   const { family, ip } = context;
   const bridge = containerBridge(context);
   return baseChain('tsf-prerouting', PREROUTING.sources, [
-    ...(bridge === null ? [] : [`${fromSubnet(context)} iifname ${bridge} accept`]),
+    ...(bridge === null
+      ? []
+      : [`${subnetMatch(context, 'saddr', '==', family.subnet)} iifname ${bridge} accept`]),
     // With encryption, drop packets for local containers that come from the host address of an encrypted peer.
     // Anybody on the wire can forge such clear text, and the forward rules would accept it.
     ...(family.clearTextPeers ? containerSubnets(family) : []).map(
@@ -215,16 +218,6 @@ function forgedSources({ family, ip, uplinks }: Context): readonly string[] {
     ...(family.clearTextPeers ? [`${isNotOwn.join(' ')} drop`] : []),
     'fib saddr . iif oif missing drop',
   ];
-}
-
-/**
- * Matches a source in this host's subnet. An IPv4 /24 is written as a mask, because the kernel loads and masks four
- * bytes inline. For the prefix form nft would load three bytes, which takes the kernel two function calls.
- */
-function fromSubnet({ family: { subnet }, ip, f }: Context): string {
-  return f === 4 && cidrLength(subnet) === 24
-    ? `ip saddr & 255.255.255.0 == ${cidrBase(subnet)}`
-    : `${ip} saddr ${subnet}`;
 }
 
 /**

@@ -10,7 +10,7 @@ import { IPV4_TCP, intervalSet } from '../../../../linux/firewall/nft/nft-text.t
 import { DOCKER_BRIDGES } from '../../../../runtime/names.ts';
 import { containerSubnets } from '../config.ts';
 import { ANY_BRIDGE } from '../networks/bridge-filter.ts';
-import { type Context, networkParts } from './table-context.ts';
+import { type Context, networkParts, subnetMatch } from './table-context.ts';
 
 /**
  * The tag, a class id in the packet's priority. A mark would not do: other programs compare whole marks, and save them
@@ -38,17 +38,21 @@ export function requestTagging(context: Context): RequestTagging {
   // A network's first slice has its service addresses.
   const pools =
     family.named?.local.map(({ range, slice }) => cidrOf(cidrBase(range), cidrLength(slice))) ?? [];
+  const elsewhere = subnets.map((subnet) => subnetMatch(context, 'daddr', '!=', subnet)).join(' ');
   const onNamedNetworks = [
-    `oifname ${ANY_BRIDGE} iifname != ${ANY_BRIDGE} ${tagDirect}`,
+    `${elsewhere} oifname != ${ANY_BRIDGE} return`,
+    `${elsewhere} iifname != ${ANY_BRIDGE} ${tagDirect}`,
     // A neighbour's request counts only if it is for a service address, which a stopped agent does not update.
-    `oifname ${ANY_BRIDGE} ct status dnat ct original ip daddr @tsf-pools ${tag}`,
+    `${elsewhere} ct status dnat ct original ip daddr @tsf-pools ${tag}`,
+    `${elsewhere} return`,
   ];
+  // Every UDP packet comes here, so addresses, which the kernel compares inline, precede the other matches.
   const chain = regularChain('tsf-requests', [
+    ...(pools.length > 0 ? [] : [`${elsewhere} return`]),
     'ct direction reply return',
-    `meta l4proto ${f === 4 ? 'icmp' : 'ipv6-icmp'} return`,
+    `${f === 4 ? 'ip protocol icmp' : 'meta l4proto ipv6-icmp'} return`,
     ...(pools.length > 0 ? onNamedNetworks : []),
-    `${subnets.map((subnet) => `${ip} daddr != ${subnet}`).join(' ')} return`,
-    ...subnets.map((subnet) => `${ip} saddr ${subnet} return`),
+    ...subnets.map((subnet) => `${subnetMatch(context, 'saddr', '==', subnet)} return`),
     ...(family.allowedSources ? allowedSourceReturns(context) : []),
     ...[...networkParts(context), '@tsf-members'].map((from) => `${ip} saddr ${from} ${tagDirect}`),
   ]);

@@ -1,5 +1,5 @@
 /** The values and matches that the chains of the main table share. Pure. */
-import type { Cidr } from '../../../../lib/net/cidr.ts';
+import { type Cidr, cidrBase, cidrLength } from '../../../../lib/net/cidr.ts';
 import type { Family } from '../../../../lib/net/ip.ts';
 import { isMatchable, nftName } from '../../../../linux/firewall/interface-names.ts';
 import type { FirewallConfig, FirewallFamily } from '../config.ts';
@@ -32,4 +32,19 @@ export function outsideNetwork(context: Context, side: 'saddr' | 'daddr'): strin
   return networkParts(context)
     .map((part) => `${context.ip} ${side} != ${part}`)
     .join(' ');
+}
+
+/**
+ * Compares an address with a subnet. An IPv4 /24 is written as a mask, because the kernel loads and masks four bytes
+ * inline. For the prefix form nft would load three bytes, which takes the kernel two function calls.
+ */
+export function subnetMatch(
+  { ip, f }: Context,
+  side: 'saddr' | 'daddr',
+  comparison: '==' | '!=',
+  subnet: Cidr,
+): string {
+  if (f === 4 && cidrLength(subnet) === 24)
+    return `ip ${side} & 255.255.255.0 ${comparison} ${cidrBase(subnet)}`;
+  return `${ip} ${side} ${comparison === '==' ? '' : '!= '}${subnet}`;
 }
