@@ -21,14 +21,19 @@ interface Instruction {
   readonly constant?: number;
 }
 
+interface Label {
+  readonly label: string;
+}
+
 /** An instruction, a label, or a list of them, so that functions can return parts of a program. */
-export type Code = Instruction | { readonly label: string } | readonly Code[];
+export type Code = Instruction | Label | readonly Code[];
 
 export const INSTRUCTION_BYTES = 8;
 
 const CLASS = { loadWide: 0x00, load: 0x01, storeConstant: 0x02, store: 0x03, jump: 0x05, compute: 0x07 };
 const FROM_REGISTER = 0x08;
 const MEMORY = 0x60;
+const TO_BIG_ENDIAN = 0xdc;
 /** The source register that marks a wide constant as the file descriptor of a map (BPF_PSEUDO_MAP_FD). */
 const MAP_FD: Register = 'r1';
 /** The source register that asks for the address of the map's only value instead (BPF_PSEUDO_MAP_VALUE). */
@@ -36,9 +41,11 @@ const MAP_VALUE: Register = 'r2';
 const SIZES = { u8: 0x10, u16: 0x08, u32: 0x00, u64: 0x18 };
 const OPERATIONS = {
   '+=': 0x00,
+  '-=': 0x10,
   '*=': 0x20,
   '|=': 0x40,
   '&=': 0x50,
+  '<<=': 0x60,
   '>>=': 0x70,
   '%=': 0x90,
   '^=': 0xa0,
@@ -52,12 +59,14 @@ const HELPERS = {
   map_update_elem: 2,
   map_delete_elem: 3,
   ktime_get_ns: 5,
+  get_prandom_u32: 7,
   skb_store_bytes: 9,
   l3_csum_replace: 10,
   l4_csum_replace: 11,
   tail_call: 12,
   redirect: 23,
   skb_load_bytes: 26,
+  skb_adjust_room: 50,
   skb_get_xfrm_state: 66,
   skb_cgroup_id: 79,
   skb_ancestor_cgroup_id: 83,
@@ -81,6 +90,11 @@ export function compute(destination: Register, operation: keyof typeof OPERATION
 
 export function set(destination: Register, operand: Operand): Code {
   return compute(destination, '=', operand);
+}
+
+/** Converts the low bits of a register to or from network byte order, and clears the other bits. */
+export function swapBytes(destination: Register, bits: 16 | 32): Code {
+  return { opcode: TO_BIG_ENDIAN, destination, constant: bits };
 }
 
 export function setToAddress(destination: Register, [base, offset]: Address): Code {
@@ -114,6 +128,20 @@ export function label(name: string): Code {
   return { label: name };
 }
 
+/** Puts `name` before the labels that `code` defines, so that the rest of a program may use the same ones. */
+export function scoped(name: string, code: Code): Code {
+  const items = flatten(code);
+  const own = new Set<unknown>(items.flatMap((item) => ('label' in item ? item.label : [])));
+  return items.map((item) => {
+    if ('label' in item) return label(`${name}: ${item.label}`);
+    return own.has(item.offset) ? { ...item, offset: `${name}: ${item.offset}` } : item;
+  });
+}
+
+function flatten(code: Code): readonly (Instruction | Label)[] {
+  return 'opcode' in code || 'label' in code ? [code] : code.flatMap(flatten);
+}
+
 export function jump(target: string): Code {
   return { opcode: CLASS.jump, offset: target };
 }
@@ -138,13 +166,11 @@ export const exit: Code = { opcode: CLASS.jump | 0x90 };
 export function assemble(program: Code): Buffer {
   const instructions: Instruction[] = [];
   const labels = new Map<string, number>();
-  const collect = (code: Code): void => {
-    if ('opcode' in code) instructions.push(code);
-    else if (!('label' in code)) code.forEach(collect);
-    else if (labels.has(code.label)) throw new Error(`eBPF label "${code.label}" is defined twice`);
-    else labels.set(code.label, instructions.length);
-  };
-  collect(program);
+  for (const item of flatten(program)) {
+    if ('opcode' in item) instructions.push(item);
+    else if (labels.has(item.label)) throw new Error(`eBPF label "${item.label}" is defined twice`);
+    else labels.set(item.label, instructions.length);
+  }
 
   const distance = (from: number, target: string): number => {
     const to = labels.get(target);

@@ -10,10 +10,12 @@ import {
   jumpIf,
   label,
   load,
+  scoped,
   set,
   setToAddress,
   setToMap,
   store,
+  swapBytes,
 } from '../../../../src/linux/syscalls/ebpf-assembler.ts';
 
 const hex = (code: Code): readonly string[] => assemble(code).toString('hex').match(/.{16}/g) ?? [];
@@ -23,6 +25,9 @@ test.each<[string, Code, ...string[]]>([
   ['r6 = r1', set('r6', 'r1'), 'bf16000000000000'],
   ['r8 ^= r0', compute('r8', '^=', 'r0'), 'af08000000000000'],
   ['r7 >>= 34', compute('r7', '>>=', 34), '7707000022000000'],
+  ['r3 -= r2', compute('r3', '-=', 'r2'), '1f23000000000000'],
+  ['r4 <<= 56', compute('r4', '<<=', 56), '6704000038000000'],
+  ['r1 = be16 r1', swapBytes('r1', 16), 'dc01000010000000'],
   ['r2 = r10 - 16', setToAddress('r2', ['r10', -16]), 'bfa2000000000000', '07020000f0ffffff'],
   ['r1 = map 7', setToMap('r1', 7), '1811000007000000', '0000000000000000'],
   ['r0 = *(u32 *)(r6 + 40)', load('r0', 'u32', ['r6', 40]), '6160280000000000'],
@@ -44,6 +49,12 @@ test('resolves labels forwards and backwards, across nested lists and wide instr
     [label('end'), exit],
   ]);
   expect([forwards, backwards, next]).toEqual(['1501040005000000', '2d21fcff00000000', '0500000000000000']);
+});
+
+test("a scope's jumps reach its own labels, and otherwise those outside it", () => {
+  const block = scoped('block', [jump('end'), jump('outside'), label('end')]);
+  const [own, other] = hex([block, exit, label('end'), exit, label('outside'), exit]);
+  expect([own, other]).toEqual(['0500010000000000', '0500020000000000']);
 });
 
 test.each<[string, Code, RegExp]>([
