@@ -70,6 +70,11 @@ export class Attachments implements AsyncDisposable {
     return [...this.#attached.values()].map(({ target }) => target.name);
   }
 
+  /** The index of an interface that has the programs. */
+  indexOf(name: string): number | undefined {
+    return [...this.#attached.values()].find(({ target }) => target.name === name)?.target.index;
+  }
+
   get skipped(): readonly SkippedInterface[] {
     return this.#skipped;
   }

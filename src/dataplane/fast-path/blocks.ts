@@ -6,6 +6,7 @@
  * Without CAP_PERFMON, Linux 6.1 does not let a program compare pointers, so packets are read and written through helpers.
  */
 import type { Family } from '../../lib/net/ip.ts';
+import { MARKS } from '../../linux/firewall/marks.ts';
 import {
   type Address,
   type Code,
@@ -18,6 +19,7 @@ import {
   load,
   type Operand,
   type Size,
+  scoped,
   set,
   setToAddress,
   setToMap,
@@ -34,6 +36,7 @@ import {
   RANGE,
   RANGES,
   SETTINGS,
+  SIZE,
   WORKSPACE,
 } from './layout.ts';
 
@@ -42,6 +45,8 @@ export interface Variant {
   readonly maps: Maps;
   readonly direction: Direction;
   readonly family: Family;
+  /** Whether the kernel has IPsec. Without it, it rejects a program that checks for it. */
+  readonly hasIpsec?: boolean;
 }
 
 export const MACS_BYTES = 12;
@@ -56,6 +61,7 @@ export const FRAME = {
 } as const;
 /** How much of the transport header is read: the ports, then TCP's sequence number or UDP's length and checksum. */
 const TRANSPORT_BYTES = 8;
+const XFRM_STATE_BYTES = 28;
 
 export const packet = (field: keyof typeof SKB): Address => ['r6', SKB[field]];
 export const workspace = (field: keyof typeof WORKSPACE, offset = 0): Address => [
@@ -63,6 +69,7 @@ export const workspace = (field: keyof typeof WORKSPACE, offset = 0): Address =>
   WORKSPACE[field] + offset,
 ];
 export const flow = (field: keyof typeof FLOW, offset = 0): Address => ['r8', FLOW[field] + offset];
+export const received = (offset = 0): Address => workspace('received', offset);
 
 type End = Readonly<Record<'ip' | 'port', number>>;
 
@@ -109,10 +116,14 @@ export function readHeaders(to: Address, family: Family): Code {
 }
 
 /**
- * Continues only with packets between containers. All other traffic passes early: the host's own, a tunnel's
- * outer packets, and that with external networks.
+ * Continues only with packets between containers. All other traffic passes early, or goes to `otherwise`: the host's own,
+ * a tunnel's outer packets, and that with external networks.
  */
-export function requireContainerAddresses({ maps, family }: Variant, headers: 'received' | 'sent'): Code {
+export function requireContainerAddresses(
+  { maps, family }: Variant,
+  headers: 'received' | 'sent',
+  otherwise = 'pass',
+): Code {
   const size = family === 4 ? 'u32' : 'u64';
   const inRange = (at: number): Code => [
     [load('r0', size, ['r3', at + RANGE.base]), set('r1', 'r4'), compute('r1', '^=', 'r0')],
@@ -126,8 +137,44 @@ export function requireContainerAddresses({ maps, family }: Variant, headers: 'r
       load('r5', size, workspace(headers, FRAME[family].destination)),
     ],
     Array.from({ length: RANGES }, (_, index) => inRange(SETTINGS.ranges[family] + index * RANGE.bytes)),
-    [jump('pass'), label('between containers')],
+    [jump(otherwise), label('between containers')],
   ];
+}
+
+/**
+ * Jumps if IPsec has decrypted the packet. Caching its flow would also admit forged packets that arrive in
+ * clear text.
+ */
+export function whenDecrypted({ hasIpsec }: Variant, target: string): Code {
+  if (!hasIpsec) return [];
+  return [
+    [set('r1', 'r6'), set('r2', 0), setToAddress('r3', workspace('ipsecState')), set('r4', XFRM_STATE_BYTES)],
+    [set('r5', 0), call('skb_get_xfrm_state'), jumpIf('r0', '==', 0, target)],
+  ];
+}
+
+/** Jumps if the packet has a foreign mark, because other software routes, shapes or counts by marks. */
+export function whenMarked(target: string): Code {
+  return when(packet('mark'), 'u32', '&', ~MARKS.sameNetwork.mask, target);
+}
+
+type SizeLimit = 'largest' | 'largestWrapped';
+
+/** Jumps if the size in the workspace exceeds a limit of the flow. */
+export function whenLarger(limit: SizeLimit, target: string): Code {
+  return [SIZE.frame, SIZE.segment].map((size) =>
+    when(workspace('size', size), 'u32', '>', flow(limit, size), target),
+  );
+}
+
+/** Raises a limit of the flow to the size in the workspace. */
+export function widen(limit: SizeLimit): Code {
+  return [SIZE.frame, SIZE.segment].map((size) =>
+    scoped(`${limit} ${size}`, [
+      when(workspace('size', size), 'u32', '<', flow(limit, size), 'fits'),
+      [copy(flow(limit, size), workspace('size', size), 4), label('fits')],
+    ]),
+  );
 }
 
 /** Sets r0 to the value for a key, or to 0 if the map has none. */

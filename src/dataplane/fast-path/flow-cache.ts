@@ -1,7 +1,7 @@
 /** The fast path's eBPF maps and programs in the kernel, and the agent's access to them. */
 import { existsSync } from 'node:fs';
 import { type Cidr, cidrBase, cidrLength, netmask, toCidr } from '../../lib/net/cidr.ts';
-import { FAMILIES, type Family, ipToBytes } from '../../lib/net/ip.ts';
+import { FAMILIES, type Family, type Ip, ipToBytes } from '../../lib/net/ip.ts';
 import { IP_PROTOCOL, type Tuple } from '../../linux/netlink/conntrack/conntrack.ts';
 import { BpfMap, BpfProgram, type MapDefinition, type Side } from '../../linux/syscalls/ebpf.ts';
 import { entryProgram, PROGRAM_SLOTS, slotOf } from './entry-program.ts';
@@ -17,6 +17,8 @@ import {
   NEW_CONNECTION_COUNTERS,
   NOTE,
   NOTE_INDEX_BITS,
+  PEER,
+  PEERS_MAX,
   RANGE,
   RANGES,
   SETTINGS,
@@ -59,10 +61,12 @@ export class FlowCache implements Disposable {
   readonly #workspace: BpfMap;
   readonly #flows: BpfMap;
   readonly #interfaces: BpfMap;
+  readonly #peers: BpfMap;
   readonly #programs: BpfMap;
   readonly #maps: Maps;
   readonly #settingsValue = Buffer.alloc(SETTINGS.bytes);
   #generation = 0;
+  #peerIps: ReadonlySet<Ip> = new Set();
 
   constructor() {
     const map = (definition: MapDefinition): BpfMap => this.#own(new BpfMap(definition));
@@ -71,6 +75,7 @@ export class FlowCache implements Disposable {
       this.#workspace = map(byNumber('tsfl_workspace', 'perCpuArray', 1, WORKSPACE.bytes));
       this.#flows = map(FLOWS);
       this.#interfaces = map(byNumber('tsfl_interfaces', 'hash', INTERFACES_MAX, 4));
+      this.#peers = map(byNumber('tsfl_peers', 'hash', PEERS_MAX, PEER.bytes));
       this.#programs = map(byNumber('tsfl_programs', 'programArray', PROGRAM_SLOTS, 4));
       this.#maps = {
         settings: this.#settings.fd,
@@ -79,6 +84,7 @@ export class FlowCache implements Disposable {
         flows: this.#flows.fd,
         interfaces: this.#interfaces.fd,
         newConnections: map(byNumber('tsfl_new', 'array', NEW_CONNECTION_COUNTERS, 4)).fd,
+        peers: this.#peers.fd,
         programs: this.#programs.fd,
       };
       for (const family of FAMILIES) for (const direction of DIRECTIONS) this.#load(family, direction);
@@ -138,6 +144,7 @@ export class FlowCache implements Disposable {
   /** Leaves all further packets to the ordinary path. */
   stop(): void {
     for (const family of FAMILIES) this.setRanges(family, []);
+    this.setTunnel(null);
   }
 
   /** Sets the address ranges whose packets the programs handle. An address family without ranges is ignored. */
@@ -149,6 +156,22 @@ export class FlowCache implements Disposable {
       this.#settingsValue.set(ipToBytes(netmask(family, cidrLength(range))).subarray(0, 8), at + RANGE.mask);
     }
     this.#settings.update(u32(0), this.#settingsValue);
+  }
+
+  /** Names the VXLAN device whose packets the programs may wrap and unwrap themselves; null to leave the tunnel alone. */
+  setTunnel(tunnel: { readonly index: number; readonly port: number } | null): void {
+    this.#settingsValue.writeUInt32LE(tunnel?.index ?? 0, SETTINGS.tunnelIndex);
+    this.#settingsValue.writeUInt16BE(tunnel?.port ?? 0, SETTINGS.tunnelPort);
+    this.#settings.update(u32(0), this.#settingsValue);
+  }
+
+  /** Sets the IPv4 addresses of the members. The packets of those beyond PEERS_MAX are left to the VXLAN device. */
+  setPeers(members: readonly Ip[]): void {
+    const ips = new Set(members.slice(0, PEERS_MAX));
+    for (const ip of this.#peerIps) if (!ips.has(ip)) this.#peers.delete(ipToBytes(ip));
+    for (const ip of ips)
+      if (!this.#peerIps.has(ip)) this.#peers.update(ipToBytes(ip), new Uint8Array(PEER.bytes));
+    this.#peerIps = ips;
   }
 
   /**
@@ -168,11 +191,11 @@ export class FlowCache implements Disposable {
   }
 
   #load(family: Family, direction: Direction): void {
-    const variant = { maps: this.#maps, direction, family };
+    const variant = { maps: this.#maps, direction, family, hasIpsec: existsSync(IPSEC_SYSCTL) };
     const suffix = `${direction === 'outbound' ? 'out' : 'in'}${family}`;
     for (const [side, name, code] of [
       ['ingress', `tsfl_fwd_${suffix}`, forwardProgram(variant)],
-      ['egress', `tsfl_learn_${suffix}`, learnProgram(variant, existsSync(IPSEC_SYSCTL))],
+      ['egress', `tsfl_learn_${suffix}`, learnProgram(variant)],
     ] as const) {
       using program = new BpfProgram({ name, hook: 'trafficControl', code });
       this.#programs.update(u32(slotOf(side, variant)), u32(program.fd));

@@ -33,6 +33,8 @@ export const PACKETS_BEFORE_RECORD = 5;
 export const FLOWS_MAX = 65_536;
 /** The most interfaces that get programs. */
 export const INTERFACES_MAX = 4_096;
+/** The most peers whose VXLAN packets the programs wrap and unwrap. */
+export const PEERS_MAX = 4_096;
 /** The number of entries in `newConnections`, a power of two. */
 export const NEW_CONNECTION_COUNTERS = 16_384;
 
@@ -65,6 +67,24 @@ export const INGRESS = {
 /** The size of a packet: of its frame, or of each segment if it is yet to be segmented (GSO). The other field is 0. */
 export const SIZE = { frame: 0, segment: 4, bytes: 8 } as const;
 
+/** The fields of a TCP header after the ports, in network byte order. */
+export const TCP = { sequence: 0, ack: 4, length: 8, flags: 9, window: 10, bytes: 12 } as const;
+
+/** What VXLAN puts before a frame: an Ethernet, an IPv4, a UDP and its own header. */
+export const OUTER_BYTES = 50;
+/** The outer headers of a flow's VXLAN packets, and the uplink that they pass; 0 while the headers are unknown. */
+export const OUTER = { headers: 2, uplink: 52, bytes: 56 } as const;
+
+/** What is known of the wrapped packets to a member (tunnel-probes.ts). The agent adds the record, filled with zeros. */
+export const PEER = {
+  nextProbeAt: 0,
+  provenWeight: 8,
+  /** The weight of the last lost probe, and the pause after it, which is 0 once a probe of that weight has had a reply. */
+  lostWeight: 12,
+  pauseMs: 16,
+  bytes: 24,
+} as const;
+
 /** The record of what the ordinary path did with the packets of a flow. */
 export const FLOW = {
   ingress: 0,
@@ -87,7 +107,24 @@ export const FLOW = {
   isReset: 70,
   /** The round of conntrack upkeep (see ROUND_MS) in which the flow was last accepted or reset. */
   round: 72,
-  bytes: 80,
+  /** Outbound, for tunnel-probes.ts: whether a packet was wrapped since the last repetition. */
+  hasWrapped: 76,
+  /** Whether the sender has repeated itself during this verdict. */
+  isRepeating: 77,
+  /** The window and the acknowledgement of its last segment, and its next sequence number; 0 if that is unknown. */
+  lastWindow: 78,
+  lastAck: 80,
+  nextSequence: 84,
+  /** An OUTER, which ends with the verdict. */
+  outer: 88,
+  /** Outbound: the largest SIZE that the tunnel has sent unfragmented during this verdict. */
+  largestWrapped: 144,
+  /** Inbound: the weight of the probe that awaits its reply, or 0; its sequence numbers; and its peer. */
+  probeWeight: 152,
+  probeStart: 156,
+  probeEnd: 160,
+  probePeer: 164,
+  bytes: 168,
 } as const;
 
 /** An address prefix, cut to its first eight bytes. */
@@ -103,8 +140,11 @@ export const SETTINGS = {
   zero: 0,
   generation: 4,
   round: 8,
-  ranges: { 4: 16, 6: 16 + RANGES * RANGE.bytes },
-  bytes: 16 + 2 * RANGES * RANGE.bytes,
+  /** The index of the VXLAN device and its port, in network byte order. Both are 0 while the tunnel is left alone. */
+  tunnelIndex: 12,
+  tunnelPort: 16,
+  ranges: { 4: 24, 6: 24 + RANGES * RANGE.bytes },
+  bytes: 24 + 2 * RANGES * RANGE.bytes,
 } as const;
 
 /**
@@ -126,13 +166,13 @@ export const WORKSPACE = {
   hasNote: 17,
   /** Whether the noted packet has left by an uplink, and no packet has arrived since. */
   hasLeft: 18,
+  /** Whether the last packet was sent to the VXLAN device, so that its outer headers can be learned. */
+  awaitsOuter: 19,
   /** The key for a lookup in an array. */
   index: 20,
   key: 24,
   ingress: 64,
   size: 96,
-  /** The TCP header's length and flags. */
-  tcp: 104,
   /** The headers at ingress and at egress, up to 62 bytes each, placed so that the IP header is aligned. */
   received: 106,
   sent: 170,
@@ -140,9 +180,21 @@ export const WORKSPACE = {
   reverseKey: 232,
   /** A `struct bpf_xfrm_state`, which is never read. */
   ipsecState: 272,
+  /** The fields of TCP, and the length of the segment's data. */
+  tcp: 304,
+  payload: 316,
+  /** A tunnelled packet's outer headers, with room for its inner Ethernet header. */
+  outer: 322,
+  /** The interfaces by which a packet leaves if it is wrapped, and if it is not. */
+  uplink: 388,
+  device: 392,
+  /** The note about an arriving VXLAN packet (unwrapping.ts): its ticket, its flow's KEY, and an OUTER. */
+  ticket: 396,
+  ticketKey: 400,
+  ticketOuter: 440,
   /** A FLOW of zeros, which is never written. New records start as a copy of it. */
-  emptyFlow: 304,
-  bytes: 304 + FLOW.bytes,
+  emptyFlow: 496,
+  bytes: 496 + FLOW.bytes,
 } as const;
 
 /** The value of `passedBy` after a packet has taken the fast path. */
@@ -163,6 +215,8 @@ export interface Maps {
   readonly interfaces: number;
   /** Counts the first packets of TCP connections, by a hash of their ports. */
   readonly newConnections: number;
+  /** The IPv4 address of each member to its PEER. */
+  readonly peers: number;
   /** The programs that the entry programs call. */
   readonly programs: number;
 }

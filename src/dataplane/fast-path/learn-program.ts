@@ -49,28 +49,29 @@ import {
   type Variant,
   variantId,
   when,
+  whenDecrypted,
   whenDifferent,
+  whenMarked,
+  widen,
   workspace,
 } from './blocks.ts';
 import { FLOW, INGRESS, KEY, NS_PER_MS, REDIRECTED, SIZE, VERDICT_MS } from './layout.ts';
+import { forgetOuter, learnSentOuter } from './wrapping.ts';
 
-const XFRM_STATE_BYTES = 28;
 const BPF_NOEXIST = 1;
 
-/**
- * Builds the egress program. It checks for IPsec only if `hasIpsec`, because a kernel without IPsec would
- * reject the program.
- */
-export function learnProgram(variant: Variant, hasIpsec: boolean): Code {
-  const { maps, direction } = variant;
+export function learnProgram(variant: Variant): Code {
+  const { maps, direction, family } = variant;
   return [
-    [set('r6', 'r1'), when(packet('ingressIndex'), 'u32', '==', 0, 'pass')],
+    [set('r6', 'r1'), when(packet('ingressIndex'), 'u32', '!=', 0, 'forwarded')],
+    // This host has sent the packet, so it may be a tunnel's.
+    direction === 'outbound' && family === 4 ? learnSentOuter(variant) : [],
+    [jump('pass'), label('forwarded')],
     takeAdmittedMark(),
     openWorkspace(maps),
     direction === 'outbound' ? recogniseOutbound(variant) : recogniseInbound(variant),
-    direction === 'inbound' && hasIpsec ? rejectDecrypted() : [],
-    // A packet with a foreign mark is not cached, because other software routes, shapes or counts by marks.
-    when(packet('mark'), 'u32', '&', ~MARKS.sameNetwork.mask, 'not cacheable'),
+    direction === 'inbound' ? whenDecrypted(variant, 'not cacheable') : [],
+    whenMarked('not cacheable'),
     findOrCreateRecord(variant),
     recordRound(maps),
     widenCurrentVerdict(variant),
@@ -104,17 +105,6 @@ function rejectDuplicate(variant: Variant): Code {
     [when(workspace('hasLeft'), 'u8', '==', 0, 'first to leave'), store(workspace('hasLeft'), 'u8', 0)],
     readHeaders(workspace('sent'), variant.family),
     [requireNotedPacket(variant, 'duplicate'), jump('not cacheable'), label('first to leave')],
-  ];
-}
-
-/**
- * Jumps if IPsec has decrypted the packet. Caching its flow would also admit forged packets that arrive in
- * clear text.
- */
-function rejectDecrypted(): Code {
-  return [
-    [set('r1', 'r6'), set('r2', 0), setToAddress('r3', workspace('ipsecState')), set('r4', XFRM_STATE_BYTES)],
-    [set('r5', 0), call('skb_get_xfrm_state'), jumpIf('r0', '==', 0, 'not cacheable')],
   ];
 }
 
@@ -213,17 +203,14 @@ function widenCurrentVerdict(variant: Variant): Code {
     whenDifferent(workspace('ingress'), flow('ingress'), INGRESS.bytes, 'new verdict'),
     when(packet('interfaceIndex'), 'u32', '!=', flow('interfaceIndex'), 'new verdict'),
     variant.family === 4 ? when(sentRemoteIp(variant), 'u32', '!=', flow('translatedIp'), 'new verdict') : [],
-    Object.entries({ frame: SIZE.frame, segment: SIZE.segment }).map(([name, size]) => [
-      when(workspace('size', size), 'u32', '<', flow('largest', size), `${name} fits`),
-      [copy(flow('largest', size), workspace('size', size), 4), label(`${name} fits`)],
-    ]),
-    [jump('pass'), label('new verdict')],
+    [widen('largest'), jump('pass'), label('new verdict')],
   ];
 }
 
 function recordFlow(variant: Variant): Code {
   return [
     store(flow('expiresAt'), 'u64', 0),
+    forgetOuter(),
     copy(flow('ingress'), workspace('ingress'), INGRESS.bytes),
     copy(flow('largest'), workspace('size'), SIZE.bytes),
     copy(flow('interfaceIndex'), packet('interfaceIndex'), 4),

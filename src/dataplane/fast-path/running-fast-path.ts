@@ -15,13 +15,21 @@ import { messageOf } from '../../lib/errors.ts';
 import { type Cidr, cidrFamily } from '../../lib/net/cidr.ts';
 import { commonPrefix, mergeCidrs } from '../../lib/net/cidr-set.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
+import { uplinksOf } from '../../lib/net/uplinks.ts';
 import type { TableClaim } from '../../linux/firewall/nft/nft-tables.ts';
-import { type FirewallConfig, type FirewallFamily, localNetworks } from '../firewall/rules/config.ts';
+import {
+  type FirewallConfig,
+  type FirewallFamily,
+  familyOf,
+  localNetworks,
+  memberAddresses,
+} from '../firewall/rules/config.ts';
 import { admissionTables } from './admission-table.ts';
 import { Attachments } from './attachments.ts';
 import { ConntrackUpkeep } from './conntrack-upkeep.ts';
 import { FlowCache } from './flow-cache.ts';
 import { ROUND_MS } from './layout.ts';
+import { TunnelWatch, type WantedTunnel } from './tunnel-watch.ts';
 import type { WindowChecks } from './window-checks.ts';
 
 /** The fast path's kernel state that outlives a killed agent. The caller removes it after `close`. */
@@ -33,6 +41,7 @@ export interface HostState {
 export class RunningFastPath {
   readonly #cache: FlowCache;
   readonly #attachments: Attachments;
+  readonly #tunnel: TunnelWatch;
   readonly #host: HostState;
   readonly #rounds: Worker;
   readonly #cleanup: Cleanup;
@@ -56,6 +65,7 @@ export class RunningFastPath {
     };
     this.#rounds = cleanup.add(new Worker({ run: endRound, intervalMs: ROUND_MS, onError }));
     cleanup.add({ close: () => cache.stop() });
+    this.#tunnel = cleanup.add(new TunnelWatch(cache, (name) => this.#attachments.indexOf(name), onError));
     this.#cache = cache;
   }
 
@@ -70,10 +80,15 @@ export class RunningFastPath {
     }
   }
 
-  /** Why no connection can take the fast path at present; null if nothing is wrong. */
+  /** Why the fast path does not work at present; null if nothing is wrong. */
   get failure(): string | null {
     const { tables } = this.#host;
-    const error = this.#attachments.error ?? tables[4].error ?? tables[6].error ?? this.#rounds.error;
+    const error =
+      this.#attachments.error ??
+      tables[4].error ??
+      tables[6].error ??
+      this.#rounds.error ??
+      this.#tunnel.error;
     return error === null ? null : reasonOf(error);
   }
 
@@ -105,7 +120,11 @@ export class RunningFastPath {
       await this.#host.tables[family].set(admissionTables(family, ranges.filter(isOwn)));
     }
     const bridges = [...config.families, ...localNetworks(config)].flatMap(({ bridge }) => bridge ?? []);
-    this.#attachments.want({ uplinks: [...new Set(config.peers.map(({ iface }) => iface))], bridges });
+    const uplinks = new Set(config.peers.map(({ iface }) => iface));
+    const tunnel = vxlanOf(config);
+    const isTunnelUsed = tunnel !== null && uplinks.has(tunnel.device);
+    this.#tunnel.want(isTunnelUsed ? tunnel : null);
+    this.#attachments.want({ uplinks: [...uplinks, ...(isTunnelUsed ? uplinksOf(config) : [])], bridges });
     return null;
   }
 
@@ -113,6 +132,14 @@ export class RunningFastPath {
   close(): Promise<void> {
     return this.#cleanup.run().catch(({ errors }: AggregateError) => Promise.reject(errors[0]));
   }
+}
+
+/** The IPv4 tunnel; null unless it is VXLAN. */
+function vxlanOf({ families }: FirewallConfig): WantedTunnel | null {
+  const family = families.find((one) => familyOf(one) === 4);
+  if (family?.tunnel?.membersOnly === undefined) return null;
+  const { device, membersOnly } = family.tunnel;
+  return { device, port: membersOnly.port, members: memberAddresses(family) };
 }
 
 function containerRanges({ network, named }: FirewallFamily): readonly Cidr[] {

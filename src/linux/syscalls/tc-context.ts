@@ -9,6 +9,7 @@ export const SKB = {
   priority: 32,
   ingressIndex: 36,
   interfaceIndex: 40,
+  tcIndex: 44,
   gsoSize: 176,
 } as const;
 

@@ -29,6 +29,7 @@ import {
   filtered,
   filteredSoFar,
   ServiceAgent,
+  skipsDevice,
   staysOrdinary,
 } from '../../support/lab/fast-path.ts';
 import type { Container, Lab } from '../../support/lab/lab.ts';
@@ -430,6 +431,11 @@ describe('the fast path', () => {
       routeHas(hosts.b, a.subnet, 'dev flannel.1'),
     ]);
     await becomesFast(hosts.a, echo);
+  });
+
+  test("a named network's connection to a service address then skips the VXLAN device", async () => {
+    using echo = await fastToService();
+    await skipsDevice(hosts.a, echo);
   });
 
   test("an idle connection keeps conntrack's timeout for established ones", async () => {

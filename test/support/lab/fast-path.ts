@@ -1,6 +1,10 @@
 /** Tells which path packets take on a host, by an administrator's rule that counts those that pass the firewall. */
+
+import { randomBytes } from 'node:crypto';
+import { on } from 'node:events';
+import type { Socket } from 'node:net';
 import { PACKETS_BEFORE_RECORD } from '../../../src/dataplane/fast-path/layout.ts';
-import { until } from '../eventually.ts';
+import { becomes, until } from '../eventually.ts';
 import { Agent } from './agent.ts';
 import type { Echo } from './echo.ts';
 import type { Namespace } from './namespace.ts';
@@ -56,4 +60,49 @@ export async function staysOrdinary(host: Namespace, echo: Echo): Promise<boolea
   for (const echoes of [ECHOES_TO_QUALIFY, ECHOES, ECHOES])
     if (((await filtered(host, echo, echoes)) ?? 0) < 2 * echoes) return false;
   return true;
+}
+
+/** What a host's VXLAN device has sent and received. */
+export async function deviceCounters(
+  host: Namespace,
+): Promise<Record<'tx' | 'rx', Record<'packets' | 'bytes', number>>> {
+  return JSON.parse(await host.ip('-json -stats link show flannel.1'))[0].stats64;
+}
+
+/** Whether a busy connection's packets pass a host's VXLAN device, in each direction. The agent's probes always do. */
+export async function usesDevice(
+  host: Namespace,
+  echo: Echo,
+): Promise<readonly [sent: boolean, received: boolean]> {
+  const echoes = 3 * ECHOES;
+  const before = await deviceCounters(host);
+  if (!(await echo.echoesTimes(echoes))) throw new Error('an echo was lost');
+  const after = await deviceCounters(host);
+  return [
+    after.tx.packets - before.tx.packets >= echoes / 2,
+    after.rx.packets - before.rx.packets >= echoes / 2,
+  ];
+}
+
+/** Keeps the connection busy until the host's fast path wraps and unwraps its packets. */
+export async function skipsDevice(host: Namespace, echo: Echo): Promise<void> {
+  await becomes('the use of the VXLAN device', () => usesDevice(host, echo), [false, false]);
+}
+
+/** Keeps the connection busy until both of its directions pass the host's VXLAN device. */
+export async function returnsToDevice(host: Namespace, echo: Echo): Promise<void> {
+  await becomes('the use of the VXLAN device', () => usesDevice(host, echo), [true, true]);
+}
+
+/** Sends random bytes from one end of a connection to the other. Rejects if others arrive. */
+export async function transfer(from: Socket, to: Socket, bytes: number): Promise<void> {
+  const sent = randomBytes(bytes);
+  let arrived = 0;
+  from.write(sent);
+  for await (const [chunk] of on(to, 'data')) {
+    if (!sent.subarray(arrived, arrived + chunk.length).equals(chunk))
+      throw new Error(`wrong data after ${arrived} bytes`);
+    arrived += chunk.length;
+    if (arrived === bytes) return;
+  }
 }
