@@ -161,6 +161,7 @@ need_selinux_image() { need_test_machine && test/guest/vm/build-image.sh /var/ca
 
 # Debian's kernel without iptables' modules, for test/guest/vm/lean-kernel. The script installs QEMU too.
 need_lean_kernel() { test/guest/vm/lean-kernel/build.sh /var/cache/tsflannel-lean-kernel; }
+need_old_kernel() { test/guest/vm/lean-kernel/build.sh /var/cache/tsflannel-old-kernel bookworm; }
 
 # CNI plugins whose portmap has a backend for nftables.
 need_current_cni() { releases=sid need_unpacked /var/cache/tsflannel-cni containernetworking-plugins; }

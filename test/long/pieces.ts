@@ -468,6 +468,12 @@ export const PIECES: readonly Piece[] = [
     needs: ['need_lab', 'need_lean_kernel', 'need_current_cni'],
   },
   {
+    name: 'vm-cards',
+    description: "the fast path's VXLAN packets on virtio and e1000 cards, with Linux 6.1 in QEMU",
+    longOnly: { 'guest/vm/cards/': ['lab/scenarios/fast-path-tunnel'] },
+    needs: ['need_lab', 'need_old_kernel'],
+  },
+  {
     name: 'vm-encryption',
     description: "encryption on Debian's kernel in QEMU",
     longOnly: { 'guest/vm/encryption': [] },

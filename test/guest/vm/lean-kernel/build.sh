@@ -1,9 +1,10 @@
 #!/bin/bash
-# Builds a lean kernel in a directory: Debian 13's vmlinuz, and modules.cpio with busybox and the kernel's modules for
-# networking and 9p. Like RHEL 10 without kernel-modules-extra, it lacks nft_compat, x_tables, ip_set and br_netfilter.
+# Builds a lean kernel in a directory: the vmlinuz of a Debian release, by default 13, and modules.cpio with busybox and the
+# kernel's modules for networking and 9p. Like RHEL 10 without kernel-modules-extra, it lacks nft_compat, x_tables, ip_set
+# and br_netfilter.
 set -euo pipefail
-[ $# = 1 ] || { echo "usage: test/guest/vm/lean-kernel/build.sh DIR" >&2; exit 2; }
-directory=$(realpath -m "$1")
+[[ $# = [12] ]] || { echo "usage: test/guest/vm/lean-kernel/build.sh DIR [RELEASE]" >&2; exit 2; }
+directory=$(realpath -m "$1") release=${2:-trixie}
 recipe=$(sha256sum <"$0")
 . "$(dirname "$0")/../../../../deploy/prepare/prepare.sh"
 need_tools qemu-system-x86_64:qemu-system-x86 depmod:kmod xz:xz-utils
@@ -11,9 +12,10 @@ need_tools qemu-system-x86_64:qemu-system-x86 depmod:kmod xz:xz-utils
 ! grep -qsxF "$recipe" "$directory/recipe" || exit 0
 
 # The first package only depends on the current kernel, which the pattern selects.
-releases=trixie need_unpacked "$directory" linux-image-amd64 '?reverse-depends(?exact-name(linux-image-amd64))'
-package=$directory/trixie
-version=$(ls "$package/usr/lib/modules")
+releases=$release need_unpacked "$directory" linux-image-amd64 '?reverse-depends(?exact-name(linux-image-amd64))'
+package=$directory/$release
+all_modules=$(find "$package" -type d -path '*/lib/modules' -prune)
+version=$(ls "$all_modules")
 root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT
 
@@ -21,9 +23,11 @@ say "a kernel without the modules of iptables in $directory"
 modules=$root/lib/modules/$version
 mkdir -p "$modules" "$root/bin"
 cp "$(command -v busybox)" "$root/bin/"
-cd "$package/usr/lib/modules/$version"
-cp -r --parents modules.* kernel/{lib,crypto}/*crc* kernel/fs/{9p,netfs} kernel/drivers/{virtio,net/{veth,vxlan}*} \
-  kernel/net/{802,9p,bridge,ipv4,ipv6,llc,netfilter,sched} "$modules"
+cd "$all_modules/$version"
+shopt -s nullglob
+cp -r --parents modules.* kernel/{lib,crypto}/*crc* kernel/lib/dim* kernel/fs/{9p,netfs,fscache*} kernel/drivers/virtio \
+  kernel/drivers/net/{{veth,vxlan,virtio_net,net_failover}*,ethernet/intel/e1000} \
+  kernel/net/{802,9p,bridge,core,ipv4,ipv6,llc,netfilter,sched,xfrm} "$modules"
 for name in nft_compat x_tables 'xt_*' 'ip*t_*' 'ip*table*' 'arp*' 'ebt*' 'ip_set*' 'em_ip*' br_netfilter; do
   find "$modules" -type f -name "$name.ko*" -delete
 done

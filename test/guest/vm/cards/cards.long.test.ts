@@ -1,0 +1,32 @@
+/** Runs checks.ts in QEMU on Debian 12's kernel, with a virtio and an e1000 card that a bridge connects. */
+import { join } from 'node:path';
+import { expect, test } from 'vitest';
+import { Lab } from '../../../support/lab/lab.ts';
+import { repository } from '../../../support/repository.ts';
+
+const RUN = join(import.meta.dirname, '../lean-kernel/run.sh');
+const CHECKS = join(repository, 'dist/test/guest/vm/cards/checks.js');
+const MODELS = ['virtio-net-pci', 'e1000'];
+const MACHINE_MS = 1_500_000;
+
+test("the fast path's VXLAN packets pass emulated network cards", async () => {
+  await using lab = await Lab.createPlain();
+  const wire = await lab.l2('wire');
+  await wire.configure(
+    MODELS.flatMap((_, n) => [`tuntap add tap${n} mode tap`, `link set tap${n} master ${wire.bridge} up`]),
+  );
+  const devices = MODELS.map(
+    (model, n) =>
+      `-netdev tap,id=n${n},ifname=tap${n},script=no,downscript=no -device ${model},netdev=n${n},romfile=`,
+  );
+  const env = { GUEST_KERNEL: '/var/cache/tsflannel-old-kernel', GUEST_DEVICES: devices.join(' ') };
+
+  const { code, stdout } = await wire.tryRun([RUN, process.execPath, '--test-reporter=tap', CHECKS], {
+    env,
+    timeoutMs: MACHINE_MS,
+  });
+  process.stdout.write(stdout);
+
+  expect(stdout).toMatch(/^# pass [1-9]/m);
+  expect(code).toBe(0);
+});
