@@ -75,7 +75,6 @@ export function unwrap(variant: Variant): Code {
     [readTcp(variant, OUTER_BYTES, 'pass'), buildKey(variant), findRecord(maps, 'pass')],
     when(packet('mark'), 'u32', '!=', 0, 'pass'),
     [readPacket(outer(), 0, OUTER_BYTES), findPeer(variant, outer(FIELD.source), 'pass')],
-    watchForReply(variant),
     [describeIngress(variant), setToMapValue('r2', maps.settings)],
     copy(workspace('ingress', INGRESS.interfaceIndex), ['r2', SETTINGS.tunnelIndex], 4),
     [measure(variant, OUTER_BYTES), decrementTtl(variant)],
@@ -84,6 +83,8 @@ export function unwrap(variant: Variant): Code {
     CONSTANT_PARTS.map(([from, to]) =>
       whenDifferent(outer(from), flow('outer', OUTER.headers + from), to - from, 'ticket'),
     ),
+    // Only now, so that a forgery which the input rules would drop proves no probe.
+    watchForReply(variant),
     [readFlow(variant), removeOuterHeaders('to device'), rewriteIpv4(variant, 'drop'), send()],
 
     [label('ticket'), whenDecrypted(variant, 'pass'), issueTicket(), jump('pass')],
