@@ -36,7 +36,8 @@ const SEEDS = Array.from({ length: LONG ? 20 : 1 }, (_, index) => SEED + index);
 const ENTRY_LIFETIME_MS = 1_100;
 /** Two hosts forward each of the two markers of `TappedNetwork.deliveries`. */
 const FORWARDED_MARKERS = 4;
-const DATA: PacketOptions = { length: 1_200 };
+/** Without PSH, the fast path would leave an arriving VXLAN packet to the device. */
+const DATA: PacketOptions = { length: 1_200, flags: TCP_FLAG.ack | TCP_FLAG.psh };
 /** Three bursts of data are more than a TCP window. */
 const BURST = 20;
 /** The time for which conntrack keeps a connection after a reset. */
@@ -189,7 +190,7 @@ function oddities(flow: Flow, from: End, random: Random): ReadonlyMap<string, re
   const received = flow.peek(otherEnd(from), { length: 200 });
   return new Map([
     ...variants.map((variant) => {
-      const options = { length: random.integer(60, 1_200), ...variant };
+      const options = { ...DATA, length: random.integer(60, 1_200), ...variant };
       return [JSON.stringify(options), [flow.peek(from, options)]] as const;
     }),
     ['fragments', pieces],
