@@ -218,13 +218,18 @@ test('the drop-in of the first release still works, and is removed when the leas
   expect(await filtersDepartures()).toBe(false);
 });
 
+/** The plugins run outside the root's mounts, so they need another path to the agent's readiness file. */
+async function keptCniConfig(): Promise<string> {
+  return (await root.shell(`cat ${CNI_CONFIG}`)).replace('/run/tsflannel', root.pathOf('/run/tsflannel'));
+}
+
 test('the service keeps a CNI configuration in a new folder, and pods keep their way out after a flush', async () => {
   await root.shell(`
     rm -rf /etc/cni
     tsflannel init --iface eth0 --network 10.244.0.0/16 --detach
     tsflannel docker-opts --format cni --apply`);
   expect(await root.unitProperty('Before')).toContain('nomad.service');
-  await addPod(root.host, pod, await root.shell(`cat ${CNI_CONFIG}`));
+  await addPod(root.host, pod, await keptCniConfig());
   expect(await pod.ip('route show 10.244.0.0/16')).toContain('via 10.244.1.1');
   await listen(external);
   await root.shell('nft flush ruleset');
@@ -236,7 +241,7 @@ test('after down and a boot no pod starts until the agent runs, and a purge remo
   await root.shell('systemctl --quiet disable --now tsflannel; tsflannel down --yes');
   await root.boot();
   await pod.tryRun(['ip', 'link', 'delete', 'eth0']);
-  await expect(addPod(root.host, pod, await root.shell(`cat ${CNI_CONFIG}`))).rejects.toThrow('no IP ranges');
+  await expect(addPod(root.host, pod, await keptCniConfig())).rejects.toThrow('no IP ranges');
   await root.shell('rm -r /etc/cni; systemctl start tsflannel');
   await eventually('the configuration is back', () => root.shell(`grep 10.244.1.0/24 ${CNI_CONFIG}`));
   expect(await root.shell('tsflannel down --purge --yes')).toContain(CNI_CONFIG);
