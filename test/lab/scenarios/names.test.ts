@@ -437,7 +437,7 @@ describe('container DNS', () => {
     await agent.agent();
     await known('box2');
     await agent.stop();
-    await agent.host.run(['nft', 'flush set ip tsflannel-names tsf-sought']);
+    await agent.host.run(['nft', 'flush set ip tsflannel-names tsf-sought-4']);
     const dnsOptions = 'options ndots:0 timeout:1 attempts:1';
     box.resolvConf(`nameserver ${RESOLVER}\nsearch lan\n${dnsOptions}\n`);
     expect(await resolve(box, 'box2.lan')).toBe('192.0.2.1');

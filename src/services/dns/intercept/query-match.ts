@@ -167,23 +167,28 @@ export function matchSecondLabel(first: string, target: ObjectName): readonly st
   });
 }
 
+/** A key that stands for a query's first label, where `condition` matches that label's length. */
+interface LabelKey {
+  readonly length: number;
+  readonly condition: string;
+  readonly key: string;
+  /** The type of a set of such keys. */
+  readonly type: string;
+}
+
 /**
- * For each length of a query's first label, a condition and a key that stands for the label: its length and up to six
- * characters. The key begins a byte before the name, so that it ends within the shortest query. It is no concatenation
- * with an address, because nft 1.0.2 has none for raw bytes.
+ * The keys hold a label's length and up to six characters. Each length has its own width, because nft lists a mask that
+ * clears whole bytes in a form that it cannot load. They hold no address, because nft 1.0.2 cannot concatenate raw bytes.
  */
-export const FIRST_LABEL_KEYS: readonly { readonly condition: string; readonly key: string }[] = Array.from(
-  { length: KEY_CHARACTERS },
-  (_, index) => {
-    const length = index + 1;
-    const mask = `00ff${(0xff ^ CASE_BIT).toString(16).repeat(length)}`.padEnd(2 * (2 + KEY_CHARACTERS), '0');
-    return {
-      condition: `${payload(0, 1)} ${length === KEY_CHARACTERS ? '>= ' : ''}${length}`,
-      key: `${payload(-1, 2 + KEY_CHARACTERS)} & 0x${mask.slice(2)}`,
-    };
-  },
-);
-export const FIRST_LABEL_TYPE: string = `typeof ${payload(-1, 2 + KEY_CHARACTERS)}`;
+export const FIRST_LABEL_KEYS: readonly LabelKey[] = Array.from({ length: KEY_CHARACTERS }, (_, index) => {
+  const length = index + 1;
+  return {
+    length,
+    condition: `${payload(0, 1)} ${length === KEY_CHARACTERS ? '>= ' : ''}${length}`,
+    key: folded(0, 1 + length),
+    type: `typeof ${payload(0, 1 + length)}`,
+  };
+});
 
 /** Where the pieces of a name begin. The last piece ends with the name, and may overlap the one before. */
 function pieceOffsets(length: number): readonly number[] {
