@@ -138,7 +138,7 @@ describe.each(TOOLS)('the tools of %s', (_, distribution) => {
     expect(await reachedFrom(3_000)).toEqual(after);
   });
 
-  test.each(SAMPLE_TABLES)('load $file, and list all its rules and elements', async ({ name, tables }) => {
+  test.each(SAMPLE_TABLES)('load $file, and list all of it in a form that loads', async ({ name, tables }) => {
     await runTool(host, 'nft flush ruleset');
     for (const table of tables) {
       const loading = runNft(tools, tableText(name, table));
@@ -153,6 +153,8 @@ describe.each(TOOLS)('the tools of %s', (_, distribution) => {
       expect(hasShapeOf(listing, table), text).toBe(true);
       if (RECOGNISED.includes(name) && !spelledAlike(listing, name, table))
         expect(text).toBe(tableText(name, table));
+      // Users save the whole ruleset, and one rule that does not load costs them their firewall at the next boot.
+      await runTool(host, 'nft -f -', dropTable(table.family, name) + text);
     }
   });
 

@@ -135,6 +135,15 @@ test('a deleted configuration returns with its name, and only after the firewall
   expect(config().name).toBe('cbr0');
 });
 
+test('after a boot while the only voter is off, the agent lets pods start again', async () => {
+  const readyFile = config().plugins[0].ipam.resolvConf;
+  await Promise.all([node.stop(), voter.stop()]);
+  rmSync(readyFile);
+  await node.start();
+  expect(existsSync(readyFile)).toBe(true);
+  await voter.start();
+});
+
 test('a plugin that another program chains is kept, without a write', async () => {
   const edited = config();
   edited.plugins.push({ type: 'mesh' });
