@@ -91,7 +91,8 @@ export function watchForReply(variant: Variant): Code {
  * receiver reacts when its acknowledgements were lost. Overwrites r9.
  */
 export function watchForRepetition(variant: Variant): Code {
-  const [ack, window] = [workspace('tcp', TCP.ack), workspace('tcp', TCP.window)];
+  const ack = workspace('tcp', TCP.ack);
+  const window = workspace('tcp', TCP.window);
   return scoped('repetition', [
     requireTunnelledTcp(variant, 'end'),
     when(flow('nextSequence'), 'u32', '==', 0, 'news'),

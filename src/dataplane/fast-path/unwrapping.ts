@@ -1,7 +1,7 @@
 /**
  * Removes VXLAN's outer headers from the TCP segments of an inbound flow that has a verdict. Pure.
  *
- * The headers are learned anew for each verdict. On the uplink, a member's packet gets a random ticket, and its outer
+ * The headers are learned again for each verdict. On the uplink, a member's packet gets a random ticket, and its outer
  * headers are noted. If a packet with that ticket comes out of the VXLAN device, they have passed this host's input rules and
  * IPsec policies. Only packets with the same headers are unwrapped. The ticket is in the packet's `tc_index`, which no
  * sender can set, so a forgery that the rules drop cannot take the credit for another packet.

@@ -1,7 +1,7 @@
 /**
  * Adds VXLAN's outer headers to the TCP segments of an outbound flow that has a verdict. Pure.
  *
- * The headers are learned anew for each verdict. A packet is tagged and sent to the VXLAN device, and if its outer packet
+ * The headers are learned again for each verdict. A packet is tagged and sent to the VXLAN device, and if its outer packet
  * reaches an uplink, that has passed this host's routing, output rules and IPsec policies. So a new drop of the tunnel's
  * port cuts a connection when its verdict ends.
  */

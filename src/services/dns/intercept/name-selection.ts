@@ -81,7 +81,8 @@ export function selectNames(
 
   const isComparable = audience === previous?.audience && coverage === previous.coverage;
   const plans = Array.from({ length: SHARDS }, (_, shard): OutagePlan => {
-    const [actions, heldOn] = [previous?.shards[shard], previous?.heldOn[shard]];
+    const actions = previous?.shards[shard];
+    const heldOn = previous?.heldOn[shard];
     const before = actions && heldOn && { actions, heldOn };
     const lists = listsIn(sources, shard);
     if (before && isComparable && haveSameItems(listsIn(previous.sources, shard), lists, areSameFacts))
@@ -89,7 +90,8 @@ export function selectNames(
     const plan = outagePlanOf(concat(lists), audience, coverage.isComplete);
     return { actions: reuse(actions, plan.actions), heldOn: reuse(heldOn, plan.heldOn) };
   });
-  const [shards, heldOn] = [plans.map((plan) => plan.actions), plans.map((plan) => plan.heldOn)];
+  const shards = plans.map((plan) => plan.actions);
+  const heldOn = plans.map((plan) => plan.heldOn);
   return { shards, heldOn, coverage, audience, sources };
 }
 
