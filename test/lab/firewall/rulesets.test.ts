@@ -138,7 +138,7 @@ describe.each(TOOLS)('the tools of %s', (_, distribution) => {
     expect(await reachedFrom(3_000)).toEqual(after);
   });
 
-  test.each(SAMPLE_TABLES)('load $file, and list all of it in a form that loads', async ({ name, tables }) => {
+  test.each(SAMPLE_TABLES)('load $file, and list all of it in loadable form', async ({ name, tables }) => {
     await runTool(host, 'nft flush ruleset');
     for (const table of tables) {
       const loading = runNft(tools, tableText(name, table));
