@@ -9,7 +9,13 @@ import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import { type LegacyTableInfo, LegacyTables } from '../netlink/firewall/legacy-tables.ts';
 import { MisprintedRules, type Misprints } from '../netlink/firewall/misprinted-rules.ts';
-import { ManyRanges, NFPROTO, NftablesGeneration, type TableInfo } from '../netlink/firewall/nftables.ts';
+import {
+  ManyRanges,
+  NFPROTO,
+  NftablesGeneration,
+  type SetName,
+  type TableInfo,
+} from '../netlink/firewall/nftables.ts';
 import {
   type NftablesEvent,
   NftablesEvents,
@@ -152,6 +158,11 @@ export class RulesetWatch {
   /** True if nftables has no such table, so that no tool has to be started to list it. */
   lacksTable(family: Family | TableFamily, name: string): boolean {
     return this.#generation.lacksTable(family, name);
+  }
+
+  /** Like `lacksTable`, for the elements of a set. */
+  lacksElements(name: SetName): boolean {
+    return this.#generation.lacksElements(name);
   }
 
   tables(): readonly TableInfo[] {

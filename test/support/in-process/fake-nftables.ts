@@ -149,6 +149,10 @@ export class FakeNftables implements RuleChanges {
     return !this.#tables.has(`${typeof family === 'number' ? FAMILY_WORDS[family].ip : family} ${name}`);
   }
 
+  lacksElements(name: SetName): boolean {
+    return !this.#tables.get(`${name.family} ${name.table}`)?.get(name.set)?.items.length;
+  }
+
   tables(): readonly TableInfo[] {
     return [...this.#tables.keys()].map((key) => {
       const [family, name = ''] = key.split(' ');

@@ -96,6 +96,20 @@ export class NftablesGeneration {
     return answer?.type === NLMSG.error && decodeError(answer).errno === constants.errno.ENOENT;
   }
 
+  /** True if the set is empty or missing. */
+  lacksElements(name: SetName): boolean {
+    let isEmpty = true;
+    try {
+      visitElements(this.#requests, name, () => {
+        isEmpty = false;
+      });
+      return isEmpty;
+    } catch {
+      this.#requests.discard();
+      return false;
+    }
+  }
+
   /** The tables of all families. This avoids `nft list tables`, which in version 1.0 also fetches every set element. */
   tables(): readonly TableInfo[] {
     const write = (writer: MessageWriter): void => writer.zeros(NFGENMSG_BYTES);
