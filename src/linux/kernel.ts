@@ -172,7 +172,8 @@ export interface OpFailure {
  * null, any interface may have changed.
  */
 export type KernelEvent =
-  | { readonly kind: 'link'; readonly iface: string | null; readonly vxlan: boolean }
+  /** `port` is the interface's index if it is a port, as of a bridge. */
+  | { readonly kind: 'link'; readonly iface: string | null; readonly vxlan: boolean; readonly port?: number }
   | { readonly kind: 'address'; readonly iface: string | null }
   | { readonly kind: 'route'; readonly table: number; readonly protocol: number; readonly dst: Cidr }
   /** ARP, NDP and FDB entries. */

@@ -26,8 +26,9 @@ export function startPolicies({ network, cluster, resources, log, parts, provide
   });
   provide('enforcer', parts.add(enforcer));
   provide('reuseGuard', parts.add(guard));
-  const unsubscribe = network.kernel.onEvent(({ kind }) => {
-    if (kind === 'link' || kind === 'overflow') guard.followLinks();
+  const unsubscribe = network.kernel.onEvent((event) => {
+    if (event.kind === 'link' && event.port !== undefined) guard.followPort(event.port);
+    if (event.kind === 'overflow') guard.followPort(null);
   });
   parts.add({ close: unsubscribe });
   return {

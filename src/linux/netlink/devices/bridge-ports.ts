@@ -11,6 +11,7 @@ import { getU32 } from '../structs.ts';
 const RTGENMSG_BYTES = 4;
 const NETNSA = { id: 1, pid: 2 } as const;
 const IFLA_BRPORT_MODE = 4;
+const PEER_ATTRIBUTES: ReadonlySet<number> = new Set([IFLA.linkNamespace, IFLA.link, IFLA.linkinfo]);
 
 export interface BridgePort {
   readonly index: number;
@@ -38,12 +39,15 @@ export function listLinksWithPeers(handle: NetlinkHandle): Promise<readonly Link
       writer.zeros(LINK_BYTES);
       writer.attributeU32(IFLA.extMask, RTEXT_FILTER.skipStats);
     },
-    decode: (data) => ({
-      ...decodeLink(data),
-      peer: numberIn(data, LINK_BYTES, IFLA.linkNamespace),
-      peerIndex: numberIn(data, LINK_BYTES, IFLA.link),
-      isHairpin: hasHairpinMode(data),
-    }),
+    decode: (data) => {
+      const found = someAttributes(data, LINK_BYTES, PEER_ATTRIBUTES);
+      return {
+        ...decodeLink(data),
+        peer: numberOf(found.get(IFLA.linkNamespace)),
+        peerIndex: numberOf(found.get(IFLA.link)),
+        isHairpin: hasHairpinMode(found.get(IFLA.linkinfo)),
+      };
+    },
   });
 }
 
@@ -104,16 +108,15 @@ function namespaceIds(pids: readonly number[]): readonly (number | null)[] {
       );
       return response === undefined || response.type === NLMSG.error
         ? null
-        : numberIn(response.data, RTGENMSG_BYTES, NETNSA.id);
+        : numberOf(attributeIn(response.data, RTGENMSG_BYTES, NETNSA.id));
     });
   } finally {
     socket.close();
   }
 }
 
-/** Whether a link message shows hairpin mode. Meaningful only for the port of a bridge. */
-function hasHairpinMode(link: Buffer): boolean {
-  const info = attributeIn(link, LINK_BYTES, IFLA.linkinfo);
+/** Whether a link's IFLA_LINKINFO shows hairpin mode. Meaningful only for the port of a bridge. */
+function hasHairpinMode(info: Buffer | undefined): boolean {
   const port = info && attributeIn(info, 0, IFLA_INFO.slaveData);
   return port !== undefined && attributeIn(port, 0, IFLA_BRPORT_MODE)?.[0] === 1;
 }
@@ -126,8 +129,7 @@ function hairpinRequest(port: string): Request {
   );
 }
 
-function numberIn(message: Buffer, headerBytes: number, type: number): number | null {
-  const value = attributeIn(message, headerBytes, type);
+function numberOf(value: Buffer | undefined): number | null {
   return value === undefined ? null : getU32(value);
 }
 

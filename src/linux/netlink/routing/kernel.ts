@@ -328,10 +328,12 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
   #eventsOf(event: MonitorEvent): readonly KernelEvent[] {
     switch (event.kind) {
       case 'link': {
-        const known = this.#nameOf(event.index);
-        this.#announcedNames.set(event.index, event.name);
-        const names = known === null ? [event.name] : [...new Set([known, event.name])];
-        return names.map((iface) => ({ kind: 'link', iface, vxlan: event.vxlan }));
+        const { index, name, vxlan, master } = event.link;
+        const known = this.#nameOf(index);
+        this.#announcedNames.set(index, name);
+        const names = known === null ? [name] : [...new Set([known, name])];
+        const facts = { vxlan: vxlan !== null, ...(master !== null && { port: index }) };
+        return names.map((iface) => ({ kind: 'link', iface, ...facts }));
       }
       case 'address': {
         const iface = this.#nameOf(event.index) ?? this.#announcedNames.get(event.index) ?? null;

@@ -4,6 +4,7 @@
  * listener gets `overflow`, and has to read the kernel's state again. Receiving never throws.
  */
 
+import type { Link } from '../../../lib/net/link.ts';
 import type { KernelEvent } from '../../kernel.ts';
 import { ADDRESS_FAMILY } from '../../syscalls/socket.ts';
 import type { Message } from '../codec.ts';
@@ -25,7 +26,7 @@ const DATAGRAMS_PER_TURN = 500;
 
 /** An event of the kernel. Interfaces are named by index. */
 export type MonitorEvent =
-  | { readonly kind: 'link'; readonly index: number; readonly name: string; readonly vxlan: boolean }
+  | { readonly kind: 'link'; readonly link: Link }
   | { readonly kind: 'address'; readonly index: number; readonly isLinkLocal?: true }
   /** `resolved` is the neighbour's address and MAC if the kernel knows them now, else null. */
   | { readonly kind: 'neighbour'; readonly index: number; readonly resolved: ResolvedNeighbour | null }
@@ -89,10 +90,8 @@ function eventsOf(datagram: Buffer): readonly MonitorEvent[] {
 function eventOf({ type, data }: Message): MonitorEvent | null {
   switch (type) {
     case RTM.newLink:
-    case RTM.delLink: {
-      const { index, name, vxlan } = decodeLink(data);
-      return { kind: 'link', index, name, vxlan: vxlan !== null };
-    }
+    case RTM.delLink:
+      return { kind: 'link', link: decodeLink(data) };
     case RTM.newAddress:
     case RTM.delAddress: {
       const isLinkLocal = data[0] === ADDRESS_FAMILY[6] && data[3] === RT_SCOPE.link;

@@ -113,9 +113,14 @@ export class ReuseGuard implements AsyncDisposable {
     if (!this.#holds.isEmpty) this.#writer.wake(CHECK_MS_MIN);
   }
 
-  /** Follows a change of the interfaces. `docker network connect` can replace a port, and change nothing else. */
-  followLinks(): void {
-    if (!this.#containers?.size) return;
+  /**
+   * Follows an event for the bridge port with this index, or with null for any port. `docker network connect` can replace
+   * a port, and change nothing else. A known port never leads to another container.
+   */
+  followPort(index: number | null): void {
+    const isKnown =
+      index !== null && [...(this.ports?.values() ?? [])].some((ports) => ports.includes(index));
+    if (isKnown || !this.#containers?.size) return;
     this.#portsOf = null;
     this.#writer.wake(PORTS_MS);
   }
@@ -140,8 +145,9 @@ export class ReuseGuard implements AsyncDisposable {
     this.#saver.wake(SAVE_MS);
     if (containers === null || containers === this.#portsOf) return;
 
+    const mayHaveNewPorts = this.#portsOf === null;
     this.#portsOf = containers;
-    const ports = await this.#readPorts(containers).catch((error: unknown) => {
+    const ports = await this.#readPorts(containers, mayHaveNewPorts).catch((error: unknown) => {
       this.#portsOf = null;
       throw error;
     });
@@ -176,16 +182,20 @@ export class ReuseGuard implements AsyncDisposable {
     this.#writer.wake(this.#holds.nextChangeMs(nowMs) - nowMs);
   }
 
-  /** Finds each owner's ports by its process. An owner whose ports were never found stays unguarded. */
-  async #readPorts(containers: ReadonlyMap<Ip, LocalContainer>): Promise<OwnerPorts> {
-    const pids = [...new Set([...containers.values()].map(({ pid }) => pid))].filter((pid) => pid > 0);
+  /**
+   * Finds the ports of new owners by their process, or those of all owners. An owner whose ports were never found stays
+   * unguarded.
+   */
+  async #readPorts(containers: ReadonlyMap<Ip, LocalContainer>, readsAll: boolean): Promise<OwnerPorts> {
+    const due = [...containers].filter(([address, { pid }]) => readsAll || pid !== this.#pids.get(address));
+    const pids = [...new Set(due.map(([, { pid }]) => pid))].filter((pid) => pid > 0);
     const found = pids.length === 0 ? [] : await this.#options.system.findBridgePorts('', pids);
     const byPid = groupBy(found, ({ pid }) => pid);
     const ports = new Map<Ip, readonly number[]>();
     const foundBy = new Map<Ip, number>();
     for (const [address, { pid }] of containers) {
       const earlierPid = this.#pids.get(address);
-      // Keep the ports of a container that has ended unreported, or whose inspection has failed.
+      // Keep the ports of a container that was not looked up, has ended unreported, or whose inspection has failed.
       const earlier = pid === 0 || pid === earlierPid ? this.ports?.get(address) : undefined;
       const indexes = byPid.get(pid)?.map(({ index }) => index) ?? earlier;
       if (indexes === undefined) continue;

@@ -1,5 +1,5 @@
 /** The rules for addresses that change hands, with real agents. test/docker/address-reuse sends the packets. */
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { becomes } from '../../../support/eventually.ts';
 import { testCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
@@ -54,4 +54,23 @@ test('turning DNS off closes no address of a running container', async () => {
   await a.text('config set Names=false');
   a.docker.removeContainer('admin');
   await becomes('the closures', closures(a), [`${address} from 10.6.2.0/24`]);
+});
+
+test('a replaced port is looked up after its own event, and not after each removal of a container', async () => {
+  const { a } = await testCluster(['a']);
+  await a.text('network create shop');
+  const site = await a.runContainer('site', { networks: ['shop'] });
+  const admin = await a.runContainer('admin', { networks: ['shop'] });
+  await becomes('both bindings', bindings(a), { length: 2 });
+  const announcePort = (port: number): void =>
+    a.system.kernel.emit({ kind: 'link', iface: 'veth1', vxlan: false, port });
+
+  const replaced = { index: 7, name: 'veth1', bridge: 'tsfl-1', pid: site.pid, isHairpin: false };
+  vi.spyOn(a.system, 'findBridgePorts').mockResolvedValue([replaced]);
+  announcePort(admin.pid * 10);
+  a.docker.removeContainer('admin');
+  await becomes('the remaining binding', bindings(a), [`${site.pid * 10} . ${site.address}`]);
+
+  announcePort(replaced.index);
+  await becomes('the replaced port', bindings(a), [`${replaced.index} . ${site.address}`]);
 });
