@@ -13,7 +13,7 @@ import { array, integer, ip, list, openObject, string } from '../../lib/text/str
 import { nodeId } from '../state/members/node-id.ts';
 import { type ConfirmationStore, NOTHING_CONFIRMED, type SavedConfirmations } from './confirmations.ts';
 
-const FORMAT: StateFormat<SavedConfirmations & { readonly bootId: string }> = {
+export const CONFIRMATIONS_FORMAT: StateFormat<SavedConfirmations & { readonly bootId: string }> = {
   schema: openObject({
     bootId: string,
     holders: array(openObject({ address: ip, digest: string, since: integer(0) })),
@@ -36,7 +36,7 @@ export interface ConfirmationsFileOptions {
  */
 export async function openConfirmationsFile(options: ConfirmationsFileOptions): Promise<ConfirmationStore> {
   const { runDir, bootId, policyRulesOf, log } = options;
-  const file = new StateFile(join(runDir, 'confirmations.json'), FORMAT);
+  const file = new StateFile(join(runDir, 'confirmations.json'), CONFIRMATIONS_FORMAT);
   const saved = policyRulesOf === 'saving-agent' ? await file.readOfBoot(bootId).catch(() => null) : null;
   // Once this agent has written its rules, the next one would trust an outdated file.
   if (policyRulesOf !== 'saving-agent') await rm(file.path, { force: true }).catch(() => undefined);
@@ -47,7 +47,9 @@ export async function openConfirmationsFile(options: ConfirmationsFileOptions): 
     save(confirmations: SavedConfirmations): void {
       try {
         // The file is overwritten in place, so that a failed write leaves it damaged instead of outdated.
-        writeFileSync(file.path, encodeFile(FORMAT, { bootId, ...confirmations }), { mode: 0o600 });
+        writeFileSync(file.path, encodeFile(CONFIRMATIONS_FORMAT, { bootId, ...confirmations }), {
+          mode: 0o600,
+        });
       } catch (error) {
         log.warn('confirmations-not-saved', `Cannot write ${file.path}: ${messageOf(error)}`);
       }

@@ -13,7 +13,7 @@ import type { PlacedNetwork } from './placement.ts';
 
 type Engine = Pick<FirewallEngine, 'networks'> | null;
 
-const FORMAT: StateFormat<readonly PlacedNetwork[]> = {
+export const RESTRICTIONS_FORMAT: StateFormat<readonly PlacedNetwork[]> = {
   schema: array(openObject({ network: namedNetwork, slice: cidr })),
   bytesMax: 16 << 20,
 };
@@ -25,7 +25,7 @@ export class FormerNetworks {
 
   /** Reads the file at `path`. One that cannot be read counts as missing. */
   static async open(path: string, log: Log): Promise<FormerNetworks> {
-    const file = new StateFile(path, FORMAT);
+    const file = new StateFile(path, RESTRICTIONS_FORMAT);
     return new FormerNetworks(file, (await file.read().catch(() => null)) ?? [], log);
   }
 

@@ -17,7 +17,7 @@ interface Original {
   readonly seconds: string;
 }
 
-const FORMAT: StateFormat<Original> = {
+export const HALF_CLOSE_FORMAT: StateFormat<Original> = {
   schema: openObject({ bootId: string, seconds: text(/^\d{1,4}$/) }),
   bytesMax: 1 << 10,
   parentMode: 0o755,
@@ -30,7 +30,7 @@ export class HalfCloseTimeout {
 
   constructor(sysctls: Sysctls, runDir: string) {
     this.#sysctls = sysctls;
-    this.#file = new StateFile(join(runDir, 'half-close.json'), FORMAT);
+    this.#file = new StateFile(join(runDir, 'half-close.json'), HALF_CLOSE_FORMAT);
   }
 
   /** Raises a timeout that is shorter than an hour. */

@@ -22,6 +22,7 @@ import { recordOfOverride } from '../../../src/cli/spread/history.ts';
 import { parseAssignments, place } from '../../../src/cli/spread/placement.ts';
 import { parseProject } from '../../../src/cli/spread/project.ts';
 import type { Layout } from '../../../src/cli/spread/storage.ts';
+import { CONFIRMATIONS_FORMAT } from '../../../src/cluster/lists/confirmations-file.ts';
 import { appliedCommandsFile } from '../../../src/cluster/replica/applied-commands-file.ts';
 import { readLeaseCache } from '../../../src/cluster/state/leases/lease-cache.ts';
 import { decodeSnapshotFile } from '../../../src/cluster/state/snapshot-file.ts';
@@ -30,7 +31,8 @@ import { readSetupRecord } from '../../../src/config/setup-record.ts';
 import { BootFilter, updateBootFilters } from '../../../src/dataplane/firewall/drivers/boot-filter.ts';
 import { readFound } from '../../../src/dataplane/firewall/drivers/found-file.ts';
 import { readObserved } from '../../../src/dataplane/firewall/drivers/observed-file.ts';
-import { StateFile } from '../../../src/lib/files/state-file.ts';
+import { RESTRICTIONS_FORMAT } from '../../../src/dataplane/networks/former-networks.ts';
+import { StateFile, type StateFormat } from '../../../src/lib/files/state-file.ts';
 import { createLog } from '../../../src/lib/logging/log.ts';
 import { NETWORKD_DROP_IN, removeNetworkdDropIn } from '../../../src/migrate/networkd-drop-in.ts';
 import { AppliedCni } from '../../../src/runtime/cni/applied.ts';
@@ -45,8 +47,10 @@ import {
   refreshNetworkManager,
   releaseDocker0,
 } from '../../../src/runtime/startup/network-manager.ts';
+import { HALF_CLOSE_FORMAT } from '../../../src/services/addresses/half-close.ts';
 import { resolverHistory } from '../../../src/services/dns/upstream/resolver-history.ts';
 import { EGRESS_FORMAT } from '../../../src/services/policy/egress/egress-file.ts';
+import { HOLDS_FORMAT } from '../../../src/services/policy/reuse/holds-file.ts';
 import { ALL_RELEASES } from '../../support/releases/releases.ts';
 import { repository } from '../../support/repository.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
@@ -70,14 +74,22 @@ const ENVELOPE = ['formatVersion', 'bootId'];
 const read = (...path: readonly string[]): string => readFileSync(join(...path), 'utf8');
 const readJson = (path: string): ReturnType<typeof JSON.parse> => JSON.parse(read(path));
 
+function readerOf<T>(format: StateFormat<T>): (path: string) => Promise<T | null> {
+  return (path) => new StateFile(path, format).read();
+}
+
 /** The readers of the files that count as missing if they are not understood, so that no agent would fail on them. */
 const READERS: Readonly<Record<string, (path: string) => unknown>> = {
+  'addresses.json': readerOf(HOLDS_FORMAT),
+  'confirmations.json': readerOf(CONFIRMATIONS_FORMAT),
   'dataplane.json': readLeaseCache,
-  'egress.json': (path) => new StateFile(path, EGRESS_FORMAT).read(),
+  'egress.json': readerOf(EGRESS_FORMAT),
   'found.json': (path) => readFound(path, BOOT_ID),
+  'half-close.json': readerOf(HALF_CLOSE_FORMAT),
   'last-containers': (path) => lastList(readJson(path)),
   'observed.json': (path) => readObserved(path, BOOT_ID),
   'resolvers.json': (path) => resolverHistory(readJson(path)),
+  'restrictions.json': readerOf(RESTRICTIONS_FORMAT),
   'setup.json': (path) => readSetupRecord(dirname(path)),
 };
 
@@ -116,7 +128,8 @@ describe.each(ALL_RELEASES)('the files of %s', (release) => {
       const content = readJson(path);
       // dataplane.json wraps its fields, beside their checksum.
       const written = Object.entries(content.body ?? content).filter(([field]) => !ENVELOPE.includes(field));
-      expect(missing(Object.fromEntries(written), await reader(path)), path).toEqual([]);
+      const fields = Array.isArray(content) ? content : Object.fromEntries(written);
+      expect(missing(fields, await reader(path)), path).toEqual([]);
     }
   });
 

@@ -1,24 +1,33 @@
-/** The files of moves that 1.3.0 has left pending, as its program has written them, open whole and keep their meaning. */
+/** The files of moves that releases have left pending, as their programs have written them, open whole and keep their meaning. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { GUARD_LINE } from '../../../src/cli/spread/move/pending.ts';
 import { isUnchanged } from '../../../src/cli/spread/move/resume.ts';
 import { readPendingMove } from '../../../src/services/data/move-record.ts';
+import { readRecord } from '../../../src/services/data/placement-record.ts';
 import { repository } from '../../support/repository.ts';
 
-/** Has a project's directory of placements for each phase. */
-const RECORDED = join(repository, 'test/released/stored/pending-moves-1.3.0');
+/** The folder that has a project's directory of placements for each phase. */
+const recordedBy = (release: string): string =>
+  join(repository, `test/released/stored/pending-moves-${release}`);
+const stored = (...path: readonly string[]): unknown => JSON.parse(readFileSync(join(...path), 'utf8'));
 
-test.each(['copying', 'copied'])('a record in the phase %s is read with all its fields', async (phase) => {
-  const move = await readPendingMove(RECORDED, phase);
-  expect(move).toEqual(JSON.parse(readFileSync(join(RECORDED, phase, 'move.json'), 'utf8')));
+test.each([
+  ['1.3.0', 'copying'],
+  ['1.3.0', 'copied'],
+  ['2.0.0', 'copying'],
+  ['2.0.0', 'copied'],
+  ['2.0.0', 'installed'],
+])('a record of %s in the phase %s is read with all its fields', async (release, phase) => {
+  const move = await readPendingMove(recordedBy(release), phase);
+  expect(move).toEqual(stored(recordedBy(release), phase, 'move.json'));
   expect(move?.phase).toBe(phase);
   expect(move?.parts.map(({ kind }) => kind).toSorted()).toEqual(['anonymous', 'directory', 'volume']);
 });
 
-test('a complete copy is current unless the old data has changed since the stop', async () => {
-  const move = await readPendingMove(RECORDED, 'copied');
+test('a complete copy of 1.3.0 is current unless the old data has changed since the stop', async () => {
+  const move = await readPendingMove(recordedBy('1.3.0'), 'copied');
   const verdicts = move?.parts.map((part) =>
     [-1, 1].map((seconds) => isUnchanged(move, part, { fingerprint: '', changedAt: move.begunAt + seconds })),
   );
@@ -26,5 +35,12 @@ test('a complete copy is current unless the old data has changed since the stop'
 });
 
 test('the override of a half-installed move is recognised', () => {
-  expect(readFileSync(join(RECORDED, 'copied/compose.spread.yaml'), 'utf8')).toContain(GUARD_LINE);
+  expect(readFileSync(join(recordedBy('1.3.0'), 'copied/compose.spread.yaml'), 'utf8')).toContain(GUARD_LINE);
+});
+
+test('a placement tells which data has moved away from its host', async () => {
+  const directory = join(recordedBy('2.0.0'), 'installed');
+  const record = await readRecord(directory);
+  expect(record).toEqual(stored(directory, 'placement.json'));
+  expect(record?.leftBehind).toContain('shop_data');
 });

@@ -16,7 +16,7 @@ import type { SavedHolds } from './holds.ts';
 
 const OWNED = { address: ip, owner: array(string) };
 
-const FORMAT: StateFormat<SavedHolds & { readonly bootId: string }> = {
+export const HOLDS_FORMAT: StateFormat<SavedHolds & { readonly bootId: string }> = {
   schema: openObject({
     bootId: string,
     owners: array(openObject(OWNED)),
@@ -42,7 +42,7 @@ interface Rules {
  * as after `down` or a rollback, containers may have changed unrecorded, so the file is ignored.
  */
 export async function openHoldsFile(path: string, bootId: string, rules: Rules): Promise<HoldStore> {
-  const file = new StateFile(path, FORMAT);
+  const file = new StateFile(path, HOLDS_FORMAT);
   const content = await file.read().catch(() => null);
   let saved: SavedHolds | null = content?.bootId !== bootId || (await hasRules(rules)) ? content : null;
   return {
