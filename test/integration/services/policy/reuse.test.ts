@@ -61,7 +61,7 @@ test('a replaced port is looked up after its own event, and not after each remov
   await a.text('network create shop');
   const site = await a.runContainer('site', { networks: ['shop'] });
   const admin = await a.runContainer('admin', { networks: ['shop'] });
-  await becomes('both bindings', bindings(a), { length: 2 });
+  await becomes('both bindings', () => bindings(a)().length, 2);
   const announcePort = (port: number): void =>
     a.system.kernel.emit({ kind: 'link', iface: 'veth1', vxlan: false, port });
 
