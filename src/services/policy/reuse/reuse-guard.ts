@@ -37,6 +37,8 @@ export interface ReuseGuardOptions {
   readonly log: Pick<Log, 'warn'>;
 }
 
+type Containers = ReadonlyMap<Ip, LocalContainer>;
+
 /** The shortest and the longest pause between two checks for missing confirmations. */
 const CHECK_MS_MIN = 50;
 const CHECK_MS_MAX = 1_000;
@@ -55,9 +57,9 @@ export class ReuseGuard implements AsyncDisposable {
   readonly #writer: Worker;
   readonly #saver: Worker;
   #catalog: Catalog | null = null;
-  #containers: ReadonlyMap<Ip, LocalContainer> | null = null;
+  #containers: Containers | null = null;
   /** The containers whose ports were last read; null if the ports must be read again. */
-  #portsOf: ReadonlyMap<Ip, LocalContainer> | null = null;
+  #portsOf: Containers | null = null;
   /** The process by which each address's ports were found. */
   #pids: ReadonlyMap<Ip, number> = new Map();
   #changedAtMs = performance.now();
@@ -120,9 +122,9 @@ export class ReuseGuard implements AsyncDisposable {
   followPort(index: number | null): void {
     const isKnown =
       index !== null && [...(this.ports?.values() ?? [])].some((ports) => ports.includes(index));
-    if (isKnown || !this.#containers?.size) return;
+    if (isKnown) return;
     this.#portsOf = null;
-    this.#writer.wake(PORTS_MS);
+    if (this.#containers?.size) this.#writer.wake(PORTS_MS);
   }
 
   flush(): Promise<void> {
@@ -145,9 +147,9 @@ export class ReuseGuard implements AsyncDisposable {
     this.#saver.wake(SAVE_MS);
     if (containers === null || containers === this.#portsOf) return;
 
-    const mayHaveNewPorts = this.#portsOf === null;
+    const before = this.#portsOf;
     this.#portsOf = containers;
-    const ports = await this.#readPorts(containers, mayHaveNewPorts).catch((error: unknown) => {
+    const ports = await this.#readPorts(containers, before).catch((error: unknown) => {
       this.#portsOf = null;
       throw error;
     });
@@ -183,11 +185,13 @@ export class ReuseGuard implements AsyncDisposable {
   }
 
   /**
-   * Finds the ports of new owners by their process, or those of all owners. An owner whose ports were never found stays
-   * unguarded.
+   * Finds the owners' ports by their process, except those that were found for the same process among `before`. An owner
+   * whose ports were never found stays unguarded.
    */
-  async #readPorts(containers: ReadonlyMap<Ip, LocalContainer>, readsAll: boolean): Promise<OwnerPorts> {
-    const due = [...containers].filter(([address, { pid }]) => readsAll || pid !== this.#pids.get(address));
+  async #readPorts(containers: Containers, before: Containers | null): Promise<OwnerPorts> {
+    const due = [...containers].filter(
+      ([address, { pid }]) => pid !== before?.get(address)?.pid || pid !== this.#pids.get(address),
+    );
     const pids = [...new Set(due.map(([, { pid }]) => pid))].filter((pid) => pid > 0);
     const found = pids.length === 0 ? [] : await this.#options.system.findBridgePorts('', pids);
     const byPid = groupBy(found, ({ pid }) => pid);
