@@ -160,9 +160,9 @@ export class RulesetWatch {
     return this.#generation.lacksTable(family, name);
   }
 
-  /** Like `lacksTable`, for the elements of a set. */
-  lacksElements(name: SetName): boolean {
-    return this.#generation.lacksElements(name);
+  /** True if a set is empty, so that no tool has to be started to list it. */
+  isEmptySet(name: SetName): boolean {
+    return this.#generation.isEmptySet(name);
   }
 
   tables(): readonly TableInfo[] {

@@ -238,7 +238,7 @@ export function decodeError({ data, flags }: Message): ErrorMessage {
 const EXT_ACK_TEXT = 1;
 
 /** The errno with which a dump ended; 0 if it is complete. */
-export function doneErrno({ data }: Message): number {
+export function doneErrno({ data }: Pick<Message, 'data'>): number {
   return data.length < 4 ? 0 : -readS32.call(data, 0);
 }
 

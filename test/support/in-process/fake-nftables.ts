@@ -149,8 +149,8 @@ export class FakeNftables implements RuleChanges {
     return !this.#tables.has(`${typeof family === 'number' ? FAMILY_WORDS[family].ip : family} ${name}`);
   }
 
-  lacksElements(name: SetName): boolean {
-    return !this.#tables.get(`${name.family} ${name.table}`)?.get(name.set)?.items.length;
+  isEmptySet(name: SetName): boolean {
+    return this.#tables.get(`${name.family} ${name.table}`)?.get(name.set)?.items.length === 0;
   }
 
   tables(): readonly TableInfo[] {

@@ -21,7 +21,7 @@ import { spareName, type Table, type TableFamily, type TableName } from './nft-d
 import { dropTable, tableText } from './nft-text.ts';
 import { loadStepwise } from './stepwise-load.ts';
 
-export type TableWatch = Pick<RulesetWatch, 'versionOf' | 'lacksTable' | 'lacksElements'>;
+export type TableWatch = Pick<RulesetWatch, 'versionOf' | 'lacksTable' | 'isEmptySet'>;
 
 export interface TableWriterOptions {
   readonly name: TableName;
@@ -181,7 +181,8 @@ export class TableWriter {
     const { name, exec, watch } = this.#options;
     let script = '';
     for (const set of sets.filter(({ isCarriedOver }) => isCarriedOver)) {
-      if (watch?.lacksElements({ family, table: name, set: set.name })) continue;
+      if (watch?.lacksTable(family, name)) break;
+      if (watch?.isEmptySet({ family, table: name, set: set.name })) continue;
       const { stdout } = await exec(['nft', 'list', 'set', family, name, set.name]);
       const elements = parseListing(stdout, { sets: [] }).elements.get(set.name);
       if (elements !== undefined)

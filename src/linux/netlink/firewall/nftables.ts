@@ -5,7 +5,14 @@
 import { constants } from 'node:os';
 import { type Family, type Ip, ipFromBytes } from '../../../lib/net/ip.ts';
 import { ADDRESS_FAMILY } from '../../syscalls/socket.ts';
-import { attributeEnd, attributes, attributeType, decodeError, type MessageWriter } from '../codec.ts';
+import {
+  attributeEnd,
+  attributes,
+  attributeType,
+  decodeError,
+  doneErrno,
+  type MessageWriter,
+} from '../codec.ts';
 import { NFGENMSG_BYTES, NLM_F, NLMSG } from '../constants.ts';
 import { malformed } from '../errors.ts';
 import { NETLINK_NETFILTER, NetlinkSocket } from '../socket.ts';
@@ -96,14 +103,11 @@ export class NftablesGeneration {
     return answer?.type === NLMSG.error && decodeError(answer).errno === constants.errno.ENOENT;
   }
 
-  /** True if the set is empty or missing. */
-  lacksElements(name: SetName): boolean {
-    let isEmpty = true;
+  /** True if the kernel has listed the set, and it is empty. */
+  isEmptySet(name: SetName): boolean {
+    let elements = 0;
     try {
-      visitElements(this.#requests, name, () => {
-        isEmpty = false;
-      });
-      return isEmpty;
+      return visitElements(this.#requests, name, () => elements++) && elements === 0;
     } catch {
       this.#requests.discard();
       return false;
@@ -283,7 +287,7 @@ export function readExpiringElements(name: SetName): readonly ExpiringElement[] 
   }
 }
 
-/** Calls `visit` with the buffer and offset of each element of a set. Returns false if the kernel has no such set. */
+/** Calls `visit` with the buffer and offset of each element of a set. Returns false if the kernel has no such set, or fails. */
 function visitElements(
   socket: NetlinkSocket,
   { family, table, set }: SetName,
@@ -297,7 +301,7 @@ function visitElements(
   let messages = socket.ask({ type: NFT_MSG.getSetElem, flags: NLM_F.dump, write }, READ_COUNTERS);
   for (; ; messages = parseMessages(socket.receiveAnswer(READ_COUNTERS)))
     for (const { type, data } of messages) {
-      if (type !== NFT_MSG.newSetElem) return type === NLMSG.done;
+      if (type !== NFT_MSG.newSetElem) return type === NLMSG.done && doneErrno({ data }) === 0;
       const elements = attributes(data, NFGENMSG_BYTES).get(NFTA_SET_ELEM_LIST.elements) ?? Buffer.alloc(0);
       for (let at = 0; at < elements.length; at = align(attributeEnd(elements, at))) visit(elements, at);
     }

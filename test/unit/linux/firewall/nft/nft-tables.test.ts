@@ -40,7 +40,7 @@ describe('when nft prints a rule in a different form', () => {
       generation: () => generation,
       versionOf: () => generation,
       lacksTable: (_: unknown, name: string) => name !== TABLE,
-      lacksElements: () => true,
+      isEmptySet: () => true,
       onChange: () => () => undefined,
     };
     claim = new NftTables(exec, watch).claim(TABLE, ['ip']);
@@ -163,7 +163,7 @@ test('the periodic check repairs damage that no event has reported, and reads no
     generation: () => 1,
     versionOf: () => 1,
     lacksTable: (_, name) => name !== TABLE,
-    lacksElements: () => true,
+    isEmptySet: () => true,
     onChange: () => () => undefined,
   });
   const repairs = tables.keepRepaired();
