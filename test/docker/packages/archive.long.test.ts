@@ -281,13 +281,17 @@ describe('install.sh', () => {
     expect(await root.shell(`ls -A ${BASE}`)).toBe(`${release}\ncurrent\n`);
   });
 
-  test('uninstalling keeps the keys, edited files and a firewalld service that is in use', async () => {
+  test('uninstalling keeps the keys, the departure filter, edited files and a firewalld service that is in use', async () => {
     await root.shell(`
     mkdir -p /etc/firewalld/zones
     echo '<zone><service name="tsflannel"/></zone>' >/etc/firewalld/zones/public.xml
     sh ${BASE}/current/install.sh --uninstall
     ls /var/lib/tsflannel/cluster.json`);
-    expect(await files()).toBe('/etc/default/tsflannel\n/usr/lib/firewalld/services/tsflannel.xml\n');
+    expect((await files()).trim().split('\n')).toEqual([
+      '/etc/default/tsflannel',
+      '/etc/systemd/system/docker.service.d/tsflannel-traffic.conf',
+      '/usr/lib/firewalld/services/tsflannel.xml',
+    ]);
     expect(await agentPid()).toBe('0\n');
   });
 
