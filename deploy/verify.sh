@@ -41,7 +41,8 @@ build_and_install() {
 }
 
 install_for_default_run() {
-  need_tools curl:curl ethtool:ethtool iperf3:iperf3 /usr/lib/cni/bridge:containernetworking-plugins "${move_tools[@]}"
+  need_tools curl:curl ethtool:ethtool iperf3:iperf3 dnsmasq:dnsmasq-base \
+    /usr/lib/cni/bridge:containernetworking-plugins "${move_tools[@]}"
 }
 
 install_for_full_run() {
