@@ -45,7 +45,8 @@ export async function readBindings(
     const earlier =
       container.pid === 0 && before.bound.find((each) => each.address === address && each.mac === mac);
     if (earlier) bound.push(earlier);
-    else if (port !== undefined && mac !== undefined) bound.push({ port: port.index, mac, address });
+    else if (port !== undefined && mac !== undefined)
+      bound.push({ port: port.index, portName: port.name, mac, address });
     else if (container.listing.isServing) unbound.push({ name: container.name, networkId: network.id });
   }
   return { bound, unbound };

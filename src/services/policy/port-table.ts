@@ -14,6 +14,7 @@ import { mergeCidrs } from '../../lib/net/cidr-set.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { Mac } from '../../lib/net/mac.ts';
 import { BRIDGE_FORWARD, BRIDGE_POSTROUTING, BRIDGE_PREROUTING } from '../../linux/firewall/hooks.ts';
+import { nftName } from '../../linux/firewall/interface-names.ts';
 import { hasMark, MARKS } from '../../linux/firewall/marks.ts';
 import {
   baseChain,
@@ -25,13 +26,16 @@ import {
 import { anyOf, expiringSet, growingSet, hashSet, intervalSet } from '../../linux/firewall/nft/nft-text.ts';
 import type { NetworkWithSlice } from '../catalog/container-networks.ts';
 import { ATTEMPT_RECORD } from './attempt-record.ts';
+import { INPUT_PORT, OUTPUT_PORT, portNumber } from './port-numbers.ts';
 import { type OwnerPorts, ownerPortRules } from './reuse/reuse-tables.ts';
 
+/**
+ * A container on its bridge port. The port's index is unique until the next boot, whereas Podman reuses names. A saved
+ * ruleset outlasts a boot, and then Docker's ports have other names, and Podman's containers other MACs.
+ */
 export interface Binding {
-  /**
-   * The interface index of the bridge port. The name would not do, because Podman reuses the names of deleted ports.
-   */
   readonly port: number;
+  readonly portName: string;
   readonly mac: Mac;
   readonly address: Ip;
 }
@@ -40,8 +44,9 @@ type Networks = readonly NetworkWithSlice[];
 
 /** The most (bridge port, address) pairs whose ARP requests are counted. Requests of further pairs are not dropped. */
 const ARP_REQUESTS_MAX = 4_096;
-const IS_EARLY_ARP_REQUEST =
-  'update @tsf-arp-requests { iif . arp daddr ip limit rate 1/hour burst 2 packets }';
+const IS_EARLY_ARP_REQUEST = `update @tsf-arp-requests { ${INPUT_PORT} . arp daddr ip limit rate 1/hour burst 2 packets }`;
+const FROM_PORT = `iifname . ${INPUT_PORT}`;
+const TO_PORT = `oifname . ${OUTPUT_PORT}`;
 
 export function portTables(
   networks: Networks,
@@ -77,12 +82,11 @@ function bindingRules(
   const ofHost = networks.flatMap(({ gateway, range }) => [gateway, dnsAddressOf(range)]);
   const sets = [
     setOf(
-      'tsf-senders',
-      'iface_index . ether_addr . ipv4_addr',
-      (one) => `${one.port} . ${one.mac} . ${one.address}`,
+      'tsf-bindings',
+      'ifname . iface_index . ether_addr . ipv4_addr',
+      (one) => `${portKey(one)} . ${one.mac} . ${one.address}`,
     ),
-    setOf('tsf-receivers', 'iface_index . ipv4_addr', (one) => `${one.port} . ${one.address}`),
-    setOf('tsf-ports', 'iface_index', ({ port }) => `${port}`),
+    setOf('tsf-bound-ports', 'ifname . iface_index', portKey),
     setOf('tsf-macs', 'ether_addr', ({ mac }) => mac),
     setOf('tsf-addresses', 'ipv4_addr', ({ address }) => address),
     hashSet('tsf-host', 'ipv4_addr', ofHost),
@@ -105,15 +109,15 @@ function bindingRules(
       'ether type { 0x8100, 0x88a8 } @ll,112,16 & 0xfff == 0x0 drop',
     ]),
     baseChain('tsf-prerouting', BRIDGE_PREROUTING.senders, [
-      'iif . ether saddr . ip saddr @tsf-senders accept',
-      'iif . ether saddr . arp saddr ip @tsf-senders accept',
-      'iif @tsf-ports drop',
+      `${FROM_PORT} . ether saddr . ip saddr @tsf-bindings accept`,
+      `${FROM_PORT} . ether saddr . arp saddr ip @tsf-bindings accept`,
+      `${FROM_PORT} @tsf-bound-ports drop`,
       `${fromPortOf(networks, match)} goto tsf-unbound`,
     ]),
     baseChain('tsf-postrouting', BRIDGE_POSTROUTING.receivers, [
-      'oif . ip daddr @tsf-receivers accept',
+      `${TO_PORT} . ether daddr . ip daddr @tsf-bindings accept`,
       'ether type arp accept',
-      'oif @tsf-ports drop',
+      `${TO_PORT} @tsf-bound-ports drop`,
       // Drop only packets for this host's slices: if the uplink is a bridge, packets for other hosts pass this hook
       // too.
       `${hasMark(MARKS.sameNetwork)} ip daddr @tsf-slices drop`,
@@ -145,6 +149,10 @@ function auditRules(networks: Networks, match: FrameMatch): Omit<Table, 'family'
     ]),
   ];
   return { sets: [rangeSet('tsf-audited', networks), ...ATTEMPT_RECORD.sets], chains };
+}
+
+function portKey({ portName, port }: Binding): string {
+  return `${nftName(portName)} . ${portNumber(port)}`;
 }
 
 function fromPortOf(networks: Networks, match: FrameMatch): string {

@@ -271,7 +271,7 @@ const PROJECT_BRIDGES = [
   },
   { device: 'br-ba9876543210', project: 'wiki', subnets: [toCidr('172.19.0.0/16')], network: AUDITING },
 ];
-const BINDINGS = [{ port: 7, mac: mac(7), address: toIp('10.6.1.2') }];
+const BINDINGS = [{ port: 7, portName: 'veth7', mac: mac(7), address: toIp('10.6.1.2') }];
 
 const ZONES: RoutingZones = {
   lans: ['eth0', 'bond0', 'vmbr0'],

@@ -10,6 +10,7 @@ import { FAMILIES, type Ip, ipFamily, sortedIps } from '../../../lib/net/ip.ts';
 import { BRIDGE_POSTROUTING, FORWARD } from '../../../linux/firewall/hooks.ts';
 import { baseChain, regularChain, type Table } from '../../../linux/firewall/nft/nft-description.ts';
 import { FAMILY_WORDS, growingSet } from '../../../linux/firewall/nft/nft-text.ts';
+import { OUTPUT_PORT, portNumber } from '../port-numbers.ts';
 
 /** The interface indexes of the bridge ports that lead to the owner of each address. */
 export type OwnerPorts = ReadonlyMap<Ip, readonly number[]>;
@@ -29,13 +30,13 @@ export function ownerPortRules(ports: OwnerPorts): Omit<Table, 'family'> {
     const { ip, type } = FAMILY_WORDS[family];
     const addresses = sortedIps([...ports.keys()], family);
     const pairs = addresses.flatMap(
-      (address) => ports.get(address)?.map((port) => `${port} . ${address}`) ?? [],
+      (address) => ports.get(address)?.map((port) => `${portNumber(port)} . ${address}`) ?? [],
     );
     const owned = growingSet(`tsf-owned-${ip}`, type, addresses);
     const owners = growingSet(`tsf-owners-${ip}`, `iface_index . ${type}`, pairs);
     return {
       sets: [owned, owners],
-      rules: [`oif . ${ip} daddr @${owners.name} accept`, `${ip} daddr @${owned.name} drop`],
+      rules: [`${OUTPUT_PORT} . ${ip} daddr @${owners.name} accept`, `${ip} daddr @${owned.name} drop`],
     };
   });
   const rules = [`meta priority != ${REQUEST_TAG} accept`, ...parts.flatMap((part) => part.rules)];

@@ -61,6 +61,6 @@ describe('a network with a policy and confined projects', () => {
         .tables()
         .filter(({ family, name }) => /ip tsflannel-policy|egress|restricted/.test(`${family} ${name}`));
     await becomes('the tables of restrictions', restricting, []);
-    expect(b.nftables.text(POLICY, 'bridge')).not.toContain('tsf-senders');
+    expect(b.nftables.text(POLICY, 'bridge')).not.toContain('tsf-bindings');
   });
 });

@@ -1,5 +1,6 @@
 /** The rules for addresses that change hands, with real agents. test/docker/address-reuse sends the packets. */
 import { expect, test, vi } from 'vitest';
+import { portNumber } from '../../../../src/services/policy/port-numbers.ts';
 import { becomes } from '../../../support/eventually.ts';
 import { testCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
@@ -21,7 +22,7 @@ test('an address that has changed hands stays closed to a host without an agent,
   await c.stop();
   b.docker.removeContainer('site');
   const admin = await b.runContainer('admin', { networks: ['shop'] });
-  await becomes('the bindings', bindings(b), [`${admin.pid * 10} . ${address}`]);
+  await becomes('the bindings', bindings(b), [`${portNumber(admin.pid * 10)} . ${address}`]);
   await becomes('the closures', closures(b), [`${address} from 10.6.3.0/24`]);
 
   // The next agent writes the table again from what this one has saved.
@@ -41,7 +42,7 @@ test('a container of the same name gets its address back without a confirmation'
   a.docker.removeContainer('site');
   await becomes('the closures', closures(a), [`${address} from 10.6.2.0/24`]);
   const { pid } = await a.runContainer('site', { networks: ['shop'] });
-  await becomes('the bindings', bindings(a), [`${pid * 10} . ${address}`]);
+  await becomes('the bindings', bindings(a), [`${portNumber(pid * 10)} . ${address}`]);
   expect(closures(a)()).toEqual([]);
 });
 
@@ -69,8 +70,8 @@ test('a replaced port is looked up after its own event, and not after each remov
   vi.spyOn(a.system, 'findBridgePorts').mockResolvedValue([replaced]);
   announcePort(admin.pid * 10);
   a.docker.removeContainer('admin');
-  await becomes('the remaining binding', bindings(a), [`${site.pid * 10} . ${site.address}`]);
+  await becomes('the remaining binding', bindings(a), [`${portNumber(site.pid * 10)} . ${site.address}`]);
 
   announcePort(replaced.index);
-  await becomes('the replaced port', bindings(a), [`${replaced.index} . ${site.address}`]);
+  await becomes('the replaced port', bindings(a), [`${portNumber(replaced.index)} . ${site.address}`]);
 });

@@ -9,6 +9,7 @@ import { NftTables } from '../../../../src/linux/firewall/nft/nft-tables.ts';
 import type { Catalog } from '../../../../src/services/catalog/catalog.ts';
 import { ATTEMPTS_MAX, POLICY_TABLE } from '../../../../src/services/policy/attempt-record.ts';
 import { Enforcer, type EnforcerOptions } from '../../../../src/services/policy/enforcer.ts';
+import { portNumber } from '../../../../src/services/policy/port-numbers.ts';
 import type { OwnerPorts } from '../../../../src/services/policy/reuse/reuse-tables.ts';
 import { becomes } from '../../../support/eventually.ts';
 import { recordingLog } from '../../../support/fakes/fake-agent.ts';
@@ -39,7 +40,12 @@ function start(nftables = new FakeNftables(), denialFile = join(temporaryDirecto
   return {
     ...{ enforcer, nftables, system, denialFile, guard },
     logged: () => events.map(({ event }) => event),
-    boundPorts: () => nftables.items(POLICY_TABLE, 'tsf-receivers', 'bridge'),
+    /** The index of each bound port, and its address. */
+    boundPorts: () =>
+      nftables.items(POLICY_TABLE, 'tsf-bindings', 'bridge').map((item) => {
+        const [, number, , address] = item.split(' . ');
+        return `${Number(number) - portNumber(0)} . ${address}`;
+      }),
     async follow(catalog: Catalog): Promise<boolean> {
       enforcer.update(catalog);
       return await enforcer.flush();
@@ -51,8 +57,8 @@ describe('rules', () => {
   test("bind each running container's address to its port and MAC, and announce only new ones", async () => {
     const { follow, nftables, system, enforcer } = start();
     expect(await follow(catalogWith([db, { ...dump, state: 'stopped' }]))).toBe(true);
-    expect(nftables.items(POLICY_TABLE, 'tsf-senders', 'bridge')).toEqual([
-      '102 . 02:00:00:00:00:02 . 10.6.1.2',
+    expect(nftables.items(POLICY_TABLE, 'tsf-bindings', 'bridge')).toEqual([
+      `"veth2" . ${portNumber(102)} . 02:00:00:00:00:02 . 10.6.1.2`,
     ]);
     await follow(catalogWith([db, dump]));
     const announced = system.broadcastArp.mock.calls.filter(([, requests]) => requests.length > 0);
@@ -90,7 +96,7 @@ describe('rules', () => {
     const { follow, nftables, system } = start();
     await follow(catalogWith([db], { options: { policy: 'audit' } }));
     expect(nftables.text(POLICY_TABLE, 'bridge')).toContain('tsf-audited');
-    expect(nftables.text(POLICY_TABLE, 'bridge')).not.toContain('tsf-senders');
+    expect(nftables.text(POLICY_TABLE, 'bridge')).not.toContain('tsf-bindings');
     expect(system.broadcastArp).not.toHaveBeenCalled();
     await follow(catalogWith([db], { options: {} }));
     expect(nftables.tables()).toEqual([]);
@@ -321,7 +327,7 @@ describe("without any policy, the owners' ports", () => {
     const { follow, guard, nftables } = start(first.nftables);
     guard.ports = null;
     await follow(catalog);
-    expect(items(nftables)).toEqual(['7 . 10.5.1.2']);
+    expect(items(nftables)).toEqual([`${portNumber(7)} . 10.5.1.2`]);
     guard.ports = new Map();
     await follow(catalog);
     expect(nftables.tables()).toEqual([]);
@@ -331,6 +337,6 @@ describe("without any policy, the owners' ports", () => {
     const { follow, guard, nftables } = start();
     guard.ports = boundTo(8);
     await follow({ ...catalog, knowsCluster: false });
-    expect(items(nftables)).toEqual(['8 . 10.5.1.2']);
+    expect(items(nftables)).toEqual([`${portNumber(8)} . 10.5.1.2`]);
   });
 });
