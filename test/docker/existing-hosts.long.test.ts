@@ -37,6 +37,13 @@ const PAST_THE_GATEWAY = ['host-b', 'host-c'].map(
   (host) => `VPN client -> web on ${host}, unpublished port (IPv4)`,
 );
 
+const HOSTS = ['host-a', 'host-b', 'host-c'];
+const FROM_PRIVATE_BRIDGES = HOSTS.flatMap((from) =>
+  HOSTS.filter((to) => to !== from).flatMap((to) =>
+    ['published', 'unpublished'].map((port) => `db on ${from} -> web on ${to}, ${port} port (IPv4)`),
+  ),
+);
+
 test('host.md lists the interfaces whose addresses may change', () => {
   for (const name of Object.keys(ON_MEMBER))
     expect(readPage('../reference/host.md')).toContain(`\n| \`${name}\` |`);
@@ -88,9 +95,8 @@ describe.each([THIS_BUILD, OLDEST_SUPPORTED])('hosts that begin with %s', { time
 
   /** Waits for the paths between the hosts. */
   function connectedRecord(): Promise<SiteRecord> {
-    const names = site.hosts.map(({ root }) => root.host.name);
-    const wanted = names.flatMap((from) =>
-      names.map((to) => `web on ${from} -> web on ${to}, unpublished port (IPv4)`),
+    const wanted = HOSTS.flatMap((from) =>
+      HOSTS.map((to) => `web on ${from} -> web on ${to}, unpublished port (IPv4)`),
     );
     const read = async (): Promise<SiteRecord> => {
       const record = await recordSite(site);
@@ -100,7 +106,8 @@ describe.each([THIS_BUILD, OLDEST_SUPPORTED])('hosts that begin with %s', { time
     return eventually('the containers on docker0 reach each other', read, SETTLE_MS);
   }
 
-  async function expectHealthyMembers(): Promise<void> {
+  /** With 1.3.0, the private bridges reach the other hosts' containers, which the upgrade has to end. */
+  async function expectHealthyMembers(release = THIS_BUILD): Promise<void> {
     await onEach(({ root }) => becomes(`the problems of ${root.host.name}`, () => statusProblems(root), []));
 
     const { interfaces, connections } = await connectedRecord();
@@ -109,7 +116,7 @@ describe.each([THIS_BUILD, OLDEST_SUPPORTED])('hosts that begin with %s', { time
       interfaces: difference(baseline.interfaces, interfaces).filter((line) => !isListed(line)),
       opened: unexplained(connections, baseline.connections, OPENED),
       closed: unexplained(baseline.connections, connections, CLOSED),
-    }).toEqual({ interfaces: [], opened: [], closed: [] });
+    }).toEqual({ interfaces: [], opened: release === '1.3.0' ? FROM_PRIVATE_BRIDGES : [], closed: [] });
   }
 
   test('the hosts boot with their profiles, rules and containers', async () => {
@@ -146,7 +153,7 @@ describe.each([THIS_BUILD, OLDEST_SUPPORTED])('hosts that begin with %s', { time
     await onEach(({ root }) => type(root, dropInLine()));
     await onEach(serversRun);
 
-    await expectHealthyMembers();
+    await expectHealthyMembers(first);
   });
 
   test("the administrator saves the rules again, with tsflannel's", async () => {
@@ -154,7 +161,7 @@ describe.each([THIS_BUILD, OLDEST_SUPPORTED])('hosts that begin with %s', { time
   });
 
   if (first !== THIS_BUILD)
-    test('the upgrade interrupts nothing', async () => {
+    test('the upgrade interrupts nothing, and closes the containers to private bridges', async () => {
       await withoutInterruption(async (root) =>
         expect(await installThisBuild(root)).not.toContain('NetworkManager was not'),
       );
