@@ -7,6 +7,7 @@ import { describe, expect, test } from 'vitest';
 import { DebianRoot } from '../support/docker/debian-root.ts';
 import { NEWEST_ROOT } from '../support/docker/firewalld.ts';
 import {
+  ACTIVATE_DOCKER0,
   DEBIAN_12_ROOT,
   FORMER_DEVICES_TEXT,
   FORMER_DOCKER0_TEXT,
@@ -57,6 +58,7 @@ describe.each([
     await eventually('the profile', () =>
       root.shell('nmcli connection modify docker0 connection.zone trusted connection.autoconnect yes'),
     );
+    await root.shell(ACTIVATE_DOCKER0);
   });
 
   const write = (path: string, text: string): void => writeFileSync(root.pathOf(path), text);

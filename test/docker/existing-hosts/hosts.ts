@@ -6,7 +6,11 @@
 
 import { DebianRoot } from '../../support/docker/debian-root.ts';
 import { NEWEST_ROOT } from '../../support/docker/firewalld.ts';
-import { DEBIAN_12_ROOT, startNetworkManager } from '../../support/docker/network-manager.ts';
+import {
+  ACTIVATE_DOCKER0,
+  DEBIAN_12_ROOT,
+  startNetworkManager,
+} from '../../support/docker/network-manager.ts';
 import { eventually } from '../../support/eventually.ts';
 import type { L2, Lab } from '../../support/lab/lab.ts';
 import type { Namespace } from '../../support/lab/namespace.ts';
@@ -48,23 +52,6 @@ export interface Site {
 
 /** Each host has a program on this port, and a rule of its own that closes it. */
 export const CLOSED_PORT = 7_001;
-
-/**
- * Without udev, the newest NetworkManager may call its start complete before it has activated a bridge's profile, and
- * Docker then gets there first. This unit activates it in time, unless a configuration file has a say about docker0.
- */
-const ACTIVATE_DOCKER0 = `
-  cat >/etc/systemd/system/lab-docker0.service <<END
-[Unit]
-After=NetworkManager-wait-online.service
-Before=network-online.target
-[Service]
-Type=oneshot
-ExecStart=-sh -c 'NetworkManager --print-config | grep -q "^[^#].*docker0" || nmcli --wait 10 connection up docker0'
-[Install]
-WantedBy=multi-user.target
-END
-  systemctl --quiet enable lab-docker0`;
 
 /** The lab's VPN is a veth, which NetworkManager would take for a network card. */
 const UNMANAGE_VPN = `

@@ -6,6 +6,23 @@ export const DEBIAN_12_ROOT = '/var/cache/tsflannel-debian12-root';
 export const NETWORKING_OFF_AND_ON =
   'nmcli networking off; nmcli networking on; nm-online --quiet --timeout=60';
 
+/**
+ * Without udev, the newest NetworkManager may call its start complete before it has activated a bridge's profile, and
+ * Docker then gets there first. This unit activates it in time, unless a configuration file has a say about docker0.
+ */
+export const ACTIVATE_DOCKER0 = `
+  cat >/etc/systemd/system/lab-docker0.service <<END
+[Unit]
+After=NetworkManager-wait-online.service
+Before=network-online.target
+[Service]
+Type=oneshot
+ExecStart=-sh -c 'NetworkManager --print-config | grep -q "^[^#].*docker0" || nmcli --wait 10 connection up docker0'
+[Install]
+WantedBy=multi-user.target
+END
+  systemctl --quiet enable lab-docker0`;
+
 /** The files that 0.10.0 wrote. */
 export const FORMER_DEVICES_TEXT = `# NetworkManager must not manage tsflannel's tunnels (flannel*) or the bridges of its Docker networks (tsfl0, tsfl-*).
 # This takes effect with \`nmcli general reload\`, or at NetworkManager's next start.
