@@ -27,8 +27,10 @@ export function startPolicies({ network, cluster, resources, log, parts, provide
   provide('enforcer', parts.add(enforcer));
   provide('reuseGuard', parts.add(guard));
   const unsubscribe = network.kernel.onEvent((event) => {
-    if (event.kind === 'link' && event.port !== undefined) guard.followPort(event.port);
     if (event.kind === 'overflow') guard.followPort(null);
+    if (event.kind !== 'link' || event.port === undefined) return;
+    guard.followPort(event.port);
+    enforcer.followPortName(event.port, event.iface);
   });
   parts.add({ close: unsubscribe });
   return {

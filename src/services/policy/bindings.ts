@@ -1,5 +1,6 @@
 /** Finds the bridge port of each local container on a network with a policy. */
 import { BRIDGE_PREFIX, bridgeOf } from '../../cluster/state/networks/named-network.ts';
+import { isMatchable } from '../../linux/firewall/interface-names.ts';
 import type { System } from '../../linux/system.ts';
 import type { NetworkWithSlice } from '../catalog/container-networks.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
@@ -34,7 +35,8 @@ export async function readBindings(
     }),
   );
   const pids = attached.map(({ container }) => container.pid).filter((pid) => pid > 0);
-  const ports = pids.length === 0 ? [] : await system.findBridgePorts(BRIDGE_PREFIX, pids);
+  const found = pids.length === 0 ? [] : await system.findBridgePorts(BRIDGE_PREFIX, pids);
+  const ports = found.filter(({ name }) => isMatchable(name));
 
   const bound: Binding[] = [];
   const unbound: UnboundContainer[] = [];

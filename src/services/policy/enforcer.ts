@@ -145,6 +145,12 @@ export class Enforcer implements Feature {
     this.#writer.wake();
   }
 
+  /** Follows an event for the bridge port with this index, which may have got another name. */
+  followPortName(index: number, name: string | null): void {
+    if (this.#bindings.bound.some(({ port, portName }) => port === index && portName !== name))
+      this.followPorts();
+  }
+
   /** Resolves with whether a write for the last catalog has ended. `failureOn` tells whether it failed. */
   async flush(): Promise<boolean> {
     await this.#writer.finish();

@@ -23,7 +23,7 @@ export interface Closure {
 
 /**
  * The part of the `bridge` table that drops a request unless it leaves by a port of its address's owner. A port ends
- * with its container, and its index is never reused, so this holds without an agent.
+ * with its container, and its index is not reused before the next boot, so this holds without an agent.
  */
 export function ownerPortRules(ports: OwnerPorts): Omit<Table, 'family'> {
   const parts = FAMILIES.map((family) => {

@@ -120,6 +120,22 @@ describe('rules', () => {
     await becomes('the bound ports', boundPorts, ['302 . 10.6.1.2']);
   });
 
+  test('follow a port that is renamed, and leave it unbound if no rule can have its name', async () => {
+    const { follow, enforcer, system, nftables } = start();
+    const rename = async (name: string): Promise<readonly string[]> => {
+      system.findBridgePorts.mockResolvedValue([
+        { index: 102, name, bridge: BRIDGE, pid: 2, isHairpin: false },
+      ]);
+      enforcer.followPortName(102, name);
+      await enforcer.flush();
+      return nftables.items(POLICY_TABLE, 'tsf-bound-ports', 'bridge');
+    };
+    await follow(catalogWith([db]));
+    expect(await rename('db0')).toEqual([`"db0" . ${portNumber(102)}`]);
+    expect(await rename('db"0')).toEqual([]);
+    expect(enforcer.problems).toMatchObject([{ code: 'containers-not-admitted' }]);
+  });
+
   test('keep the port of a container whose process is no longer known', async () => {
     const { follow, enforcer, boundPorts } = start();
     await follow(catalogWith([dump, db]));
