@@ -191,12 +191,13 @@ need_debian_compose() { releases=trixie need_unpacked /var/cache/tsflannel-compo
 
 need_debian_nginx() { releases=bookworm need_unpacked /var/cache/tsflannel-nginx nginx; }
 
+need_pgbouncer() { releases=trixie need_unpacked /var/cache/tsflannel-pgbouncer pgbouncer libevent-2.1-7t64 libcares2; }
+
 # The servers and clients of `npm run bench -- applications`.
 need_benchmark_programs() {
   releases=bookworm need_unpacked /var/cache/tsflannel-nginx-stream libnginx-mod-stream || return
   need_debian_nginx && releases=bookworm need_unpacked /var/cache/tsflannel-bench wrk libluajit-5.1-2 libluajit-5.1-common \
-    redis-server redis-tools libjemalloc2 liblzf1 libatomic1 &&
-    releases=trixie need_unpacked /var/cache/tsflannel-pgbouncer pgbouncer libevent-2.1-7t64 libcares2
+    redis-server redis-tools libjemalloc2 liblzf1 libatomic1 && need_pgbouncer
 }
 
 # Unpacked only, because an installed sshd would start at the machine's next boot.
@@ -256,7 +257,7 @@ need_prometheus() { releases=bookworm need_unpacked /var/cache/tsflannel-prometh
 # The programs of docs/guides/clustered.md. They run in the root of need_example_root, which has PostgreSQL.
 need_clustered_programs() {
   need_example_root && releases=trixie need_unpacked /var/cache/tsflannel-clustered etcd-server etcd-client nats-server \
-    redis-server redis-tools libjemalloc2 liblzf1 libatomic1
+    redis-server redis-tools libjemalloc2 liblzf1 libatomic1 && need_pgbouncer
 }
 
 # An ACME server for tests.
