@@ -381,6 +381,11 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
     test('only a host with source NAT drops the clients that it would forward to other hosts', async () => {
       await replaceRules([FORWARD_TO_REMOTE]);
       const asRouter = await compare('as a router');
+      // The release forwarded these too, such as a named network's datagram in the name of a member.
+      const fromBridges = probes.filter(
+        (probe) => probe.kind.name === 'datagram' && leavesPrivateBridge(probe),
+      );
+      expect(new Set((await built.verdicts(fromBridges)).values())).toEqual(new Set([DROPPED]));
 
       await replaceRules([FORWARD_TO_REMOTE, MASQUERADE_VPN]);
       const asGateway = await compare('as a gateway');
@@ -475,10 +480,17 @@ function fromRemote(verdicts: Verdicts): readonly (string | undefined)[] {
   return FAMILIES.map((family) => verdicts.get(`IPv${family} datagram from remote to web`));
 }
 
-/** Whether the probe is for another host's container, and comes from outside the cluster's networks through a private bridge. */
+/**
+ * Whether the probe is for another host's container on the shared network, has a source outside the cluster's networks,
+ * and comes through the bridge of another network.
+ */
 function leavesPrivateBridge({ link, from, to }: Probe): boolean {
   const isFromOutside = !NETWORKS.some((network) => cidrContains(network, from));
-  return ['composed', 'overlapping'].includes(link) && isFromOutside && REMOTE.addresses.includes(to);
+  return (
+    ['composed', 'overlapping', 'front', 'back'].includes(link) &&
+    isFromOutside &&
+    REMOTE.addresses.includes(to)
+  );
 }
 
 /** Whether a local container sends the probe to a part of the shared network that is not on this host. */
