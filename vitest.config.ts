@@ -81,7 +81,8 @@ const PREVIOUS_RELEASE = previousRelease(
 
 /** Lets the projects share transformed modules, in a folder that the guest can write too. Otherwise each transforms the source again. */
 const SHARED_TRANSFORMS: Options = {
-  experimental: { fsModuleCache: true, fsModuleCachePath: 'node_modules/.vite/modules' },
+  fsModuleCache: true,
+  fsModuleCachePath: 'node_modules/.vite/modules',
 };
 
 /** The folders in test/ of each layer. A folder inside that of another layer belongs only to the inner layer. */

@@ -49,7 +49,7 @@ On Linux, run it as root:
 
 Or in a privileged container, from the root of the clone:
 
-  docker run --rm --init --privileged --volume "\$PWD:/clone:ro" node:24-bookworm \\
+  docker run --rm --init --privileged --volume "\$PWD:/clone:ro" node:26-bookworm \\
     sh -c 'cp -R /clone /demo && rm -rf /demo/node_modules && /demo/deploy/demo.sh --no-docker'
 END
   if grep -qsx 1 /proc/sys/kernel/apparmor_restrict_unprivileged_userns; then

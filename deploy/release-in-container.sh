@@ -1,7 +1,7 @@
 #!/bin/sh
 # Builds the release on any machine with Docker. In a clone:
 #
-#   docker run --rm -v "$PWD:/clone" node:24 /clone/deploy/release-in-container.sh
+#   docker run --rm -v "$PWD:/clone" node:26 /clone/deploy/release-in-container.sh
 #
 # It builds in a copy, so the clone gets neither packages for Linux nor files that belong to root. Arguments
 # go to release.sh.

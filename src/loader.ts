@@ -4,7 +4,7 @@
  * commands that people and probes run most often each have a small bundle of their own, which saves another third.
  *
  * The cache is a folder beside the program, so it adds no risk: whoever can change the cache can change the program as
- * well. The first run with write access fills the cache. Node's own compile cache is not used: Node 20 lacks it, and it
+ * well. The first run with write access fills the cache. Node's own compile cache is not used, because it
  * holds only those functions that the first command happened to call.
  *
  * A Node that is too old must get as far as the message below, so this file is compiled for Node 12.
@@ -14,14 +14,13 @@ import type { Script } from 'node:vm';
 
 // `require` is faster than `import`, which would also load everything that these modules export lazily.
 const require = createRequire(import.meta.url);
-// biome-ignore lint/style/useNodejsImportProtocol: `require` of Node 12 does not know the prefix
-const { crc32 }: typeof import('node:zlib') = require('zlib');
 
-// `crc32` is the newest function of Node that the program uses. `engines` in package.json names the versions that have it.
-if (typeof crc32 !== 'function') {
+/** As `engines` in package.json has it. */
+const OLDEST_NODE = 26;
+
+if (Number.parseInt(process.versions.node, 10) < OLDEST_NODE) {
   process.stderr.write(
-    `Node ${process.version} (${process.execPath}) is too old for tsflannel. ` +
-      'Install Node 20.15 or a later 20.x, or 22.2 or later.\n',
+    `Node ${process.version} (${process.execPath}) is too old for tsflannel. Install Node ${OLDEST_NODE} or later.\n`,
   );
   process.exit(1);
 }
@@ -29,6 +28,7 @@ if (typeof crc32 !== 'function') {
 const fs: typeof import('node:fs') = require('node:fs');
 const v8: typeof import('node:v8') = require('node:v8');
 const vm: typeof import('node:vm') = require('node:vm');
+const { crc32 }: typeof import('node:zlib') = require('node:zlib');
 
 const CACHE_DIRECTORY = `${import.meta.dirname}/compile-cache`;
 /** A cache is specific to the V8 version, V8 flags and processor. Its file holds V8's data, then a checksum. */

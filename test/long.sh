@@ -12,9 +12,7 @@ set -euo pipefail
 need_writable_folders
 need_node >&2
 need_packages >&2
-# Node 20 cannot run TypeScript, and the table is needed before the build.
-table_program=$(node_modules/.bin/esbuild test/long/main.ts --bundle --platform=node --format=esm --log-level=warning)
-table() { node --input-type=module - "$@" <<<"$table_program"; }
+table() { node test/long/main.ts "$@"; }
 
 # run_piece PIECE|FILE. Bash ignores `set -e` in here, because the caller tests the result.
 run_piece() {

@@ -19,21 +19,16 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
         with:
-          node-version: 24
+          node-version: 26
       # Lint, types, and the tests that must pass without root.
       - run: deploy/verify.sh --unprivileged
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 40
-    strategy:
-      fail-fast: false
-      matrix:
-        node: ['20', shipped]
     steps:
       - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
       - uses: ./.github/actions/in-debian
         with:
-          node: ${{ matrix.node }}
           run: deploy/verify.sh --full

@@ -9,7 +9,7 @@ import { build } from 'esbuild';
 import { PAGE_PACKAGES } from './page-packages.mjs';
 
 const EXECUTABLE = 'dist/src/main.js';
-const COMMON = { platform: 'node', target: 'node20.15', logLevel: 'warning' };
+const COMMON = { platform: 'node', target: 'node26', logLevel: 'warning' };
 
 /** Leaves LevelDB's binding outside. It is found by way of `level`, because only that package is a dependency of ours. */
 const levelBinding = {

@@ -2,7 +2,7 @@
 # npm runs this in a clone, and twice in the clone that it makes for `npm install git+URL`: builds what the package
 # consists of.
 #
-# With -g, npm 10 and 11 prepare their clone with `npm install -g` by mistake. That installs no build tools, and replaces
+# With -g, npm 11 prepares its clone with `npm install -g` by mistake. That installs no build tools, and replaces
 # the package's new directory with a link to the clone, which is deleted afterwards. This script corrects both.
 set -e
 

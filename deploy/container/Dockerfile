@@ -11,8 +11,8 @@ RUN dpkg-deb --extract /tmp/tsflannel_*_"$(dpkg --print-architecture)".deb /pack
 
 FROM ${BASE}
 # Nothing is fetched where the base has them.
-RUN command -v iptables && command -v nft || \
-  { apt-get update && apt-get install --yes --no-install-recommends iptables nftables && rm -rf /var/lib/apt/lists/*; }
+RUN command -v iptables && command -v nft && test -e /usr/lib/*/libatomic.so.1 || \
+  { apt-get update && apt-get install --yes --no-install-recommends iptables nftables libatomic1 && rm -rf /var/lib/apt/lists/*; }
 COPY --from=package /package/usr/bin/tsflannel /usr/bin/
 COPY --from=package /package/usr/lib/tsflannel /usr/lib/tsflannel
 COPY --from=package /package/usr/share/tsflannel /usr/share/tsflannel

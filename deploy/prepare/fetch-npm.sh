@@ -3,8 +3,8 @@
 set -eu
 [ $# = 1 ] || { echo "usage: deploy/prepare/fetch-npm.sh DIR" >&2; exit 2; }
 directory=$1
-version=11.19.1
-checksum=cedb312b1b7f92421a02cfb68b4194e88f8346651dacd6acc5364a25ef5309d4a32b19616a1ff8aff865e7280c0fa5c0835a99f5cd93368991e2a80ec9da75d2
+version=12.2.3
+checksum=a2f98d4517bbe89bdca7513a88e78f43a1fd66be1730eaea81f69e18d86d46f3f75d29762e8fdaf42d4de7f8d194b2ebb2a09e9bfa268067591e96796baca7d5
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

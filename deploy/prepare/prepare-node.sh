@@ -1,23 +1,18 @@
 # Sourced by prepare.sh: provides a Node and the npm packages for the build and the tests, inside the clone.
 
-# The versions that Vite and rolldown support. The program itself needs less; see check-node.sh.
-node_runs_test_tools() {
-  local major minor
-  IFS=v. read -r _ major minor _ <<<"$(node --version)"
-  ((major == 20 && minor >= 19 || major == 22 && minor >= 12 || major > 22))
-}
-
 # Puts the pinned Node first on the PATH if the machine's Node is too old.
 need_node() {
   command -v node >/dev/null && command -v npm >/dev/null ||
     fail 'Node or npm is missing. On Debian or Ubuntu, run: sudo apt-get install nodejs npm' || return
-  node_runs_test_tools && return
+  deploy/build/check-node.sh 2>/dev/null && return
 
   local version cpu folder
   version=$(awk '!/^#/ { print $1; exit }' deploy/release/node.sha512)
   cpu=$(node --print process.arch)
   folder=out/node/$version-$cpu
-  say "Node $(node --version) is too old for the build and test tools; using Node $version from $folder"
+  say "Node $(node --version) is too old; using Node $version from $folder"
+  # Node's own binary needs this library. Without root, the loader's error names it.
+  ! is_root || /sbin/ldconfig --print-cache | grep -F libatomic.so.1 >/dev/null || apt_install libatomic1 || return
   [ -d "$folder" ] || fetch_pinned_node "$cpu" "$folder" ||
     fail "Cannot set up Node $version in $folder. Install Node ${version%%.*}, and run this again." || return
 

@@ -71,7 +71,7 @@ $reason It also runs in this container, from the root of the clone:
 
   sudo modprobe br_netfilter
   sudo docker run --rm --init --privileged --volume /tmp --tmpfs /dev/shm:exec --volume "\$PWD:/repository" --workdir /repository \\
-    node:24-bookworm deploy/verify.sh --full
+    node:26-bookworm deploy/verify.sh --full
 
 END
   return 1
@@ -232,11 +232,11 @@ need_host_root() {
   mmdebstrap --quiet --variant=essential --aptopt="$(apt-config dump | grep '^Acquire::Check-')" \
     --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/locale/*' \
     --include=systemd-sysv,dbus,polkitd,network-manager,firewalld,"$docker" \
-    --include=nftables,iptables,iproute2,procps,hostname,mount,libstdc++6 \
+    --include=nftables,iptables,iproute2,procps,hostname,mount,libstdc++6,libatomic1 \
     "$release" "$root.new" "$(debian_mirror)" >&2 && mv "$root.new" "$root"
 }
 
-# Debian 12 as the image node:24-slim has it, and with its own Node 18, its npm and the demo's tools.
+# Debian 12 as the image node:26-slim has it, and with its own Node 18, its npm and the demo's tools.
 need_ordinary_roots() {
   need_minimal_root slim libatomic1 &&
     need_minimal_root node18 nodejs,npm,iproute2,iptables,nftables,iputils-ping,procps,traceroute,busybox-static

@@ -10,7 +10,7 @@ esac
 unset CDPATH # cd would print the directory
 cd -- "$(dirname -- "$0")/../.."
 
-IMAGE=node:24
+IMAGE=node:26
 DURATION='This takes a few minutes, and is needed only once for these sources.'
 
 has() { command -v "$1" >/dev/null 2>&1; }

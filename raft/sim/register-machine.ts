@@ -3,8 +3,8 @@
  * or misplaced command changes the state permanently.
  */
 
+import { crc32 } from 'node:zlib';
 import type { CommandEntry } from '../core/types.ts';
-import { crc32 } from '../crc32.ts';
 import type { StateMachine } from '../runtime/state-machine.ts';
 import type { Random } from './random.ts';
 

@@ -6,6 +6,7 @@
  * A log prefix is identified by a rolling hash, so equal hashes mean equal logs.
  */
 import { createHash } from 'node:crypto';
+import { crc32 } from 'node:zlib';
 import {
   assertNever,
   type Configuration,
@@ -17,7 +18,6 @@ import {
   type Term,
   ZERO_ENTRY,
 } from '../core/types.ts';
-import { crc32 } from '../crc32.ts';
 
 /** A broken rule of Raft. `rule` is its name; the message tells which replica broke it and how. */
 export class ViolationError extends Error {

@@ -113,7 +113,7 @@ function applyEdits(edits: Buffer, live: Set<number>): void {
 
 function* records(file: Buffer): Generator<Buffer, void> {
   let parts: Buffer[] = [];
-  for (let at = 0; at + HEADER_BYTES <= file.length; ) {
+  for (let at = 0; at + HEADER_BYTES <= file.length;) {
     const left = BLOCK_BYTES - (at % BLOCK_BYTES);
     if (left < HEADER_BYTES) {
       at += left;

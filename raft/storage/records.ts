@@ -17,6 +17,7 @@
  * chain.
  */
 
+import { crc32 } from 'node:zlib';
 import {
   type Configuration,
   type Entry,
@@ -28,7 +29,6 @@ import {
   toReplicaId,
   toTerm,
 } from '../core/types.ts';
-import { crc32 } from '../crc32.ts';
 import { ByteReader, ByteWriter, DecodeError } from './bytes.ts';
 import {
   decodeConfiguration,

@@ -40,7 +40,7 @@ export interface TlsIdentity {
 
 /**
  * The options of a TLS context. `authenticate` decides whom to trust, so OpenSSL needs the CA only to complete our own
- * certificate chain. The CA is left out if `cert` already includes it, because passing any CA makes Node 20 spend 50 ms
+ * certificate chain. The CA is left out if `cert` already includes it, because passing any CA can make Node spend 50 ms
  * on loading its built-in public CAs.
  */
 export function contextOptions(tls: TlsIdentity): SecureContextOptions {

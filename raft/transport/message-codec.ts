@@ -7,6 +7,7 @@
  * newer than the sender's term; otherwise it throws a DecodeError. The transport checks that `from` is the real sender.
  */
 
+import { crc32 } from 'node:zlib';
 import type { Message, SnapshotChunk } from '../core/messages.ts';
 import {
   assert,
@@ -19,7 +20,6 @@ import {
   toLogIndex,
   toTerm,
 } from '../core/types.ts';
-import { crc32 } from '../crc32.ts';
 import { SNAPSHOT_CHUNK_BYTES, SNAPSHOT_FORMAT_BYTES_MAX } from '../limits.ts';
 import { ByteReader, ByteWriter, DecodeError } from '../storage/bytes.ts';
 import {

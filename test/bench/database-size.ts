@@ -51,7 +51,7 @@ async function fill(directory: string, entriesPerPeriod: number): Promise<readon
   });
 
   const rows: DatabaseRow[] = [];
-  for (let entries = 0; rows.length < PERIODS; ) {
+  for (let entries = 0; rows.length < PERIODS;) {
     let peakMb = 0;
     while (entries < (rows.length + 1) * entriesPerPeriod) {
       const outcomes = await Promise.all(Array.from({ length: ENTRIES_AT_ONCE }, () => node.propose(ENTRY)));

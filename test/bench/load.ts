@@ -31,7 +31,7 @@ export async function load(options: LoadOptions, ask: () => Promise<boolean>): P
   const latencies: number[] = [];
   let refused = 0;
   const client = async (): Promise<void> => {
-    for (let asked = performance.now(); asked < ends; ) {
+    for (let asked = performance.now(); asked < ends;) {
       const done = await ask();
       const answered = performance.now();
       if (answered >= begins && answered < ends) {

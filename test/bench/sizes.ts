@@ -54,7 +54,7 @@ export async function measureSizes(progress: (text: string) => void): Promise<re
 
   let networks = 1;
   for (const size of NETWORKS) {
-    for (const names = Array.from({ length: size - networks }, () => `n${networks++}`); names.length > 0; )
+    for (const names = Array.from({ length: size - networks }, () => `n${networks++}`); names.length > 0;)
       await Promise.all(names.splice(0, 10).map((name) => createNetwork(agent, name)));
     await delay(SETTLE_MS);
     const commands = {

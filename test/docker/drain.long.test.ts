@@ -2,7 +2,7 @@
  * Generated applications on real Docker: what `member drain` lists is what stops responding when the host is then
  * shut down. Host a has the clients, and b and c take turns to be drained.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { isPathUp } from '../../src/api/status.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
@@ -34,10 +34,11 @@ const application = fc.record({
   b: instance,
   c: instance,
 });
-const layouts = fc.sample(fc.array(application, { minLength: 5, maxLength: 5 }), {
+type Application = typeof application extends fc.Arbitrary<infer T> ? T : never;
+const layouts = await fc.sample<Application[]>(fc.array(application, { minLength: 5, maxLength: 5 }), {
   seed: SEED,
   numRuns: LAYOUTS,
-  unbiased: true,
+  plugins: [fc.unbiased()],
 });
 
 interface Server {
@@ -53,7 +54,7 @@ interface Server {
   readonly options: readonly string[];
 }
 
-function serverOf(app: (typeof layouts)[number][number], index: number, on: 'b' | 'c'): readonly Server[] {
+function serverOf(app: Application, index: number, on: 'b' | 'c'): readonly Server[] {
   const { isNumbered, extraName, deviation, publishes } = app[on];
   if (deviation === 'absent') return [];
   const service = `app${index}`;

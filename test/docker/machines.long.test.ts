@@ -63,7 +63,7 @@ async function runIn(image: string, options: readonly string[], lines: string): 
 }
 
 test.for(['root', 'nobody'])(
-  'npm test passes as %s with only the programs of node:24-slim, and names what it skips',
+  'npm test passes as %s with only the programs of node:26-slim, and names what it skips',
   { timeout: TIMEOUT_MS },
   async (user) => {
     const output = await runIn(
@@ -78,7 +78,7 @@ test.for(['root', 'nobody'])(
   },
 );
 
-test('all unprivileged tests pass as nobody with only the programs of node:24-slim', {
+test('all unprivileged tests pass as nobody with only the programs of node:26-slim', {
   timeout: TIMEOUT_MS,
 }, async () => {
   const options = ['--user=nobody', `--volume=${input}/node:/usr/local:ro`];

@@ -87,28 +87,33 @@ describe.concurrent.each(NETWORKS)('containers on %s', (network) => {
     );
   }
 
-  test.sequential.each([
+  test.each([
     ['a', 'b'],
     ['b', 'c'],
     ['c', 'a'],
-  ])('%s resolves the container of %s with busybox, musl, glibc and Node', async (from, to) => {
-    const names = [
-      `box-${to}`,
-      `web.${to}.tsflannel.internal`,
-      ...(network === 'docker0' ? [] : [`alias-${to}`]),
-    ];
-    const lookups = [
-      ...names.map((name) => `/bin/ping -c 1 ${name} | grep 'bytes from'`),
-      `/musl box-${to}`,
-      `getent hosts box-${to}`,
-      `/node -e 'dns.promises.resolve4("box-${to}").then(console.log)'`,
-    ];
-    const found = await exec(from, lookups.join('; '));
-    expect(found.match(/10\.5\.\d+\.\d+/g)).toEqual(lookups.map(() => host(to).address));
-  });
+  ])(
+    '%s resolves the container of %s with busybox, musl, glibc and Node',
+    { concurrent: false },
+    async (from, to) => {
+      const names = [
+        `box-${to}`,
+        `web.${to}.tsflannel.internal`,
+        ...(network === 'docker0' ? [] : [`alias-${to}`]),
+      ];
+      const lookups = [
+        ...names.map((name) => `/bin/ping -c 1 ${name} | grep 'bytes from'`),
+        `/musl box-${to}`,
+        `getent hosts box-${to}`,
+        `/node -e 'dns.promises.resolve4("box-${to}").then(console.log)'`,
+      ];
+      const found = await exec(from, lookups.join('; '));
+      expect(found.match(/10\.5\.\d+\.\d+/g)).toEqual(lookups.map(() => host(to).address));
+    },
+  );
 
-  test.sequential.each(['b', 'c'])(
+  test.each(['b', 'c'])(
     'a dotted name resolves at the first attempt on %s, with parallel A and AAAA queries',
+    { concurrent: false },
     async (name) => {
       // Two names, each asked once, because the kernel bypasses an agent that gets no processor for 1.5 s.
       expect(await exec(name, '/musl box-a >/dev/null; /musl web.a || /musl box-a.a || echo failed')).toBe(
@@ -117,20 +122,26 @@ describe.concurrent.each(NETWORKS)('containers on %s', (network) => {
     },
   );
 
-  test.sequential("Go's resolver resolves a container name: the Docker client reaches a web server by it", async () => {
+  test("Go's resolver resolves a container name: the Docker client reaches a web server by it", {
+    concurrent: false,
+  }, async () => {
     await exec('b', '/bin/httpd -p 8080 -h /bin');
     expect(await exec('a', 'GODEBUG=netdns=go docker -H tcp://box-b:8080 ps 2>&1 | grep 404')).toContain(
       'Not Found',
     );
   });
 
-  test.sequential('reverse lookups and host names resolve, and external names resolve as before', async () => {
+  test('reverse lookups and host names resolve, and external names resolve as before', {
+    concurrent: false,
+  }, async () => {
     expect(await exec('a', `getent hosts ${host('b').address}`)).toContain('box-b.b.tsflannel.internal');
     expect(await exec('a', '/musl c; /musl www.example.org')).toBe('10.99.1.13\n192.0.2.1\n');
     if (network !== 'docker0') expect(await exec('c', '/musl www.example.org')).toBe('192.0.2.1\n');
   });
 
-  test.sequential('a container on another network resolves fully qualified and external names, but not short ones', async () => {
+  test('a container on another network resolves fully qualified and external names, but not short ones', {
+    concurrent: false,
+  }, async () => {
     const { engine } = host('b');
     await engine.docker(['network', 'create', 'own']);
     await engine.runContainer('inner', ['--network', 'own']);
@@ -141,17 +152,20 @@ describe.concurrent.each(NETWORKS)('containers on %s', (network) => {
     expect(await ask('box-a')).toContain('NXDOMAIN');
   });
 
-  test.sequential('a container resolves cluster names whichever DNS server it is configured with', async () => {
+  test('a container resolves cluster names whichever DNS server it is configured with', {
+    concurrent: false,
+  }, async () => {
     expect(await exec('a', `/bin/nslookup -type=a box-b. ${OTHER_RESOLVER}`)).toContain(host('b').address);
   });
 
-  test.sequential.each([
+  test.each([
     ['a', 'box-c', true],
     // Docker forwards the queries of user-defined networks from the host: to loopback on b, and from version 28 on.
     ['b', 'box-c', network === 'docker0'],
     ['c', 'box-a', network === 'docker0'],
   ])(
     'a closed OUTPUT chain on %s is reported exactly if it drops the responses',
+    { concurrent: false },
     async (name, target, isDropped) => {
       const { agent, engine } = host(name);
       const lookup = ['exec', `box-${name}`, 'nslookup', '-type=a', '-timeout=2', '-retry=1', `${target}.`];
@@ -175,13 +189,14 @@ describe.concurrent.each(NETWORKS)('containers on %s', (network) => {
     },
   );
 
-  test.sequential.each([
+  test.each([
     ['gives empty responses', 'empty.example', RESOLVER, 'NOERROR without records', true],
     ['does not respond', 'silent.example', RESOLVER, 'does not respond', true],
     // Host c runs no resolver.
     ['is unreachable', 'lan.example', '10.99.1.13', 'is unreachable', false],
   ] as const)(
     'if the resolver %s for a search domain, status and why agree with musl and glibc, and their advice works',
+    { concurrent: false },
     async (_, domain, resolver, words, glibcResolves) => {
       const { agent, engine } = host('a');
       const isAffected = network === 'docker0';
@@ -222,7 +237,7 @@ describe.concurrent.each(NETWORKS)('containers on %s', (network) => {
     },
   );
 
-  test.sequential('a DNS record is removed with its container', async () => {
+  test('a DNS record is removed with its container', { concurrent: false }, async () => {
     await host('b').engine.docker(['rm', '--force', 'box-b']);
     expect(await exec('a', '/musl box-c; ! /musl box-b')).toBe(`${host('c').address}\n`);
   });

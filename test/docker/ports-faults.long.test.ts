@@ -4,7 +4,7 @@
  */
 import { once } from 'node:events';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import type { PortDetails } from '../../src/api/ports.ts';
 import { ENGINES, type Engine, startEngine } from '../support/docker/docker-engine.ts';
@@ -96,10 +96,10 @@ const FAULTS = {
 } satisfies Record<string, Fault>;
 
 const NAMES = Object.keys(FAULTS) as (keyof typeof FAULTS)[];
-const sampled = <T>(arbitrary: fc.Arbitrary<T>, numRuns: number): T[] =>
-  fc.sample(arbitrary, { seed: SEED, numRuns, unbiased: true });
-const [order = NAMES] = sampled(fc.shuffledSubarray(NAMES, { minLength: NAMES.length }), 1);
-const choices = sampled(
+const sampled = <T>(arbitrary: fc.Arbitrary<T>, numRuns: number): Promise<T[]> =>
+  fc.sample<T>(arbitrary, { seed: SEED, numRuns, plugins: [fc.unbiased()] });
+const [order = NAMES] = await sampled(fc.shuffledSubarray(NAMES, { minLength: NAMES.length }), 1);
+const choices = await sampled(
   fc.record({ entry: fc.nat(1), target: fc.nat(1), isOnlyTarget: fc.boolean() }),
   NAMES.length,
 );

@@ -76,25 +76,31 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
     expect(await seenAs(b, box.address)).toBe('10.5.2.0');
   }
 
-  test.sequential('containers and hosts reach an unpublished port, with their own address', async () => {
+  test('containers and hosts reach an unpublished port, with their own address', {
+    concurrent: false,
+  }, async () => {
     expect(box.address).toBe('10.5.1.2');
     await expectContainersTalk();
     expect(await ping(remote, box.address)).toMatchObject({ received: 1, ttl: 62 });
   });
 
-  test.sequential("traceroute shows the container's gateway, the remote host and the remote container", async () => {
+  test("traceroute shows the container's gateway, the remote host and the remote container", {
+    concurrent: false,
+  }, async () => {
     const [gateway, host, ...rest] = await traceroute(box.namespace, remote.address);
     expect([gateway, ...rest]).toEqual(['10.5.1.1', remote.address]);
     expect([b.address, '10.5.2.0']).toContain(host);
   });
 
-  test.sequential('an external host reaches only published ports', async () => {
+  test('an external host reaches only published ports', { concurrent: false }, async () => {
     expect(await isBlocked(externalHost, box.address)).toBe(true);
     expect(await seenAs(externalHost, a.address, PUBLISHED)).toBe(externalHost.address);
     await seenAs(remote, a.address, PUBLISHED);
   });
 
-  test.sequential('an allowed source reaches an unpublished port, until its range is removed', async () => {
+  test('an allowed source reaches an unpublished port, until its range is removed', {
+    concurrent: false,
+  }, async () => {
     await firewallOn(a).firewall.apply(
       allowing(labConfig('10.5.1.0/24', MEMBERS, { ipMasq }), externalHost.address),
     );
@@ -103,20 +109,26 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
     expect(await isBlocked(externalHost, box.address)).toBe(true);
   });
 
-  test.sequential('a container reaches itself and its neighbours, also by the published port', async () => {
+  test('a container reaches itself and its neighbours, also by the published port', {
+    concurrent: false,
+  }, async () => {
     const neighbour = await engine.runContainer('neighbour');
     expect(await seenAs(neighbour.namespace, box.address)).toBe(neighbour.address);
     for (const { namespace } of [neighbour, box]) await seenAs(namespace, a.address, PUBLISHED);
   });
 
-  test.sequential("external hosts see the host's address with masquerading, and the container's without", async () => {
+  test("external hosts see the host's address with masquerading, and the container's without", {
+    concurrent: false,
+  }, async () => {
     // Without our rules, an engine from 28 on that does not masquerade would drop the answers.
     expect(await seenAs(box.namespace, externalHost.address)).toBe(
       engineMasq || ipMasq ? a.address : box.address,
     );
   });
 
-  test.sequential('a container on a network of its own reaches the LAN, but no remote container', async () => {
+  test('a container on a network of its own reaches the LAN, but no remote container', {
+    concurrent: false,
+  }, async () => {
     await engine.docker(['network', 'create', '--subnet', '172.30.0.0/24', 'other']);
     const other = await engine.runContainer('other', ['--network', 'other']);
     expect(await seenAs(other.namespace, externalHost.address)).toBe(a.address);
@@ -127,7 +139,9 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
     expect(await isBlocked(externalHost, other.address)).toBe(true);
   });
 
-  test.sequential('everything still works after a Docker restart, and the agent has nothing to repair', async () => {
+  test('everything still works after a Docker restart, and the agent has nothing to repair', {
+    concurrent: false,
+  }, async () => {
     await engine.stop();
     await startDocker();
     expect(await apply()).toBe('unchanged');
@@ -135,7 +149,7 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
     expect(await isBlocked(externalHost, box.address)).toBe(true);
   });
 
-  test.sequential('Docker keeps its own rules after tsflannel is removed', async () => {
+  test('Docker keeps its own rules after tsflannel is removed', { concurrent: false }, async () => {
     await firewallOn(a).firewall.remove();
     const rules = await a.run(['iptables-save', '-t', 'filter']);
     expect(rules).not.toContain('TSFLANNEL');
@@ -147,7 +161,9 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
     await apply();
   });
 
-  test.sequential('container connectivity recovers after iptables -F and after nft flush ruleset', async () => {
+  test('container connectivity recovers after iptables -F and after nft flush ruleset', {
+    concurrent: false,
+  }, async () => {
     await a.run(['iptables', '-F']);
     expect(await apply()).toBe('updated');
     await expectContainersTalk();

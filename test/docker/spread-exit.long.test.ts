@@ -174,7 +174,7 @@ describe.each([
 
   test('a --leave that is killed at any step leaves Compose failing, and the next run completes it', async () => {
     let change = 0;
-    for (let wasKilled = true; wasKilled; ) {
+    for (let wasKilled = true; wasKilled;) {
       change += 1;
       const project = projectOf(`leave${change}`);
       await project.spread('c');
@@ -190,7 +190,7 @@ describe.each([
 
   test('an --undo that is killed at any step is completed by the next run, without a question', async () => {
     let change = 0;
-    for (let wasKilled = true; wasKilled; ) {
+    for (let wasKilled = true; wasKilled;) {
       change += 1;
       const project = projectOf(`undo${change}`);
       await project.shell('a', `tsflannel network create ${project.name}-default --timeout 60s`);

@@ -219,7 +219,9 @@ describe.concurrent.each(ENGINE_CASES)(
       });
     }
 
-    test.sequential('containers work when the agent starts before Docker, and after the agent stops', async () => {
+    test('containers work when the agent starts before Docker, and after the agent stops', {
+      concurrent: false,
+    }, async () => {
       host = await makeHost(number);
       const path = `${legacyTools()}${delimiter}${pathIn(host.netns)}`;
       agent = new Agent(host, executable(), isLegacy ? { PATH: path } : {});
@@ -240,7 +242,7 @@ describe.concurrent.each(ENGINE_CASES)(
       await expectAsPublished();
     });
 
-    test.sequential('down leaves the host as it is after a boot with Docker alone', async () => {
+    test('down leaves the host as it is after a boot with Docker alone', { concurrent: false }, async () => {
       await onMachine(agent, agent.commandLine(['down']));
       await expectAsPublished();
       afterDown = await state();
@@ -261,7 +263,9 @@ describe.concurrent.each(ENGINE_CASES)(
       expect(withRoutingFilter(afterDown)).toEqual(isOld && hasIpv6 ? ['ip6tables'] : []);
     });
 
-    test.sequential('when Docker started before the agent, leave restores the host and Docker can restart', async () => {
+    test('when Docker started before the agent, leave restores the host and Docker can restart', {
+      concurrent: false,
+    }, async () => {
       await agent.agent();
       await expectAsPublished();
       saidByLeave = await onMachine(agent, agent.commandLine(['leave', '--yes']));
@@ -282,7 +286,9 @@ describe.concurrent.each(ENGINE_CASES)(
 
     if (!isOld || !hasIpv6) return;
 
-    test.sequential("the subnet filter passes flannel's containers and the user's own ranges", async () => {
+    test("the subnet filter passes flannel's containers and the user's own ranges", {
+      concurrent: false,
+    }, async () => {
       const remote = await lab.host(`f${number}`, { l2, address: `10.99.1.${100 + number}/24` });
       const [uplink, inNetwork] = [`2001:db8:1::f:${number}`, `fd05:0:0:ff${number}::2`];
       await remote.configure([
@@ -301,7 +307,9 @@ describe.concurrent.each(ENGINE_CASES)(
       expect(await seenAs(remote, `fd99:${number}::2`, 8080)).toBe(uplink);
     });
 
-    test.sequential('the subnet stays closed while the host is in another cluster, and after its next down', async () => {
+    test('the subnet stays closed while the host is in another cluster, and after its next down', {
+      concurrent: false,
+    }, async () => {
       const config = join(host.directory, 'other.json');
       writeFileSync(
         config,
@@ -315,13 +323,15 @@ describe.concurrent.each(ENGINE_CASES)(
       expect(await isBlocked(externalHost, box.ipv6, 8080)).toBe(true);
     });
 
-    test.sequential('a further removal restores the subnet filter after a firewall reload has deleted it', async () => {
+    test('a further removal restores the subnet filter after a firewall reload has deleted it', {
+      concurrent: false,
+    }, async () => {
       await host.run(['nft', 'delete', 'table', 'ip6', 'tsflannel']);
       expect(await onMachine(agent, agent.commandLine(['down']))).toContain('tsflannel-filter6.conf');
       expect(await isBlocked(externalHost, box.ipv6, 8080)).toBe(true);
     });
 
-    test.sequential('the printed step removes the subnet filter permanently', async () => {
+    test('the printed step removes the subnet filter permanently', { concurrent: false }, async () => {
       const [, step = ''] = /remove it with "(rm .* nft delete table ip6 tsflannel)"/.exec(saidByLeave) ?? [];
       await onMachine(agent, ['sh', '-ec', step.replace('systemctl daemon-reload', 'true')]);
       await onMachine(agent, agent.commandLine(['down']));
@@ -370,7 +380,9 @@ describe.concurrent.each(NFTABLES_CASES)(
     let agent: Agent;
     let saidByDown: string;
 
-    test.sequential('down keeps forwarding, the policy, and an ingress filter where Docker would admit any host', async () => {
+    test('down keeps forwarding, the policy, and an ingress filter where Docker would admit any host', {
+      concurrent: false,
+    }, async () => {
       host = await makeHost(number);
       await using engine = new FakeEngine();
       engine.version = { Version: '29.7.2', ApiVersion: '1.52', MinAPIVersion: '1.44' };
@@ -427,7 +439,9 @@ describe.concurrent.each(NFTABLES_CASES)(
 
     if (forwarding === 'on' || policy === 'DROP') return;
 
-    test.sequential('the printed step turns forwarding on for Docker at boot, but not for other machines', async () => {
+    test('the printed step turns forwarding on for Docker at boot, but not for other machines', {
+      concurrent: false,
+    }, async () => {
       const [step = ''] = /^mkdir .*^END$/ms.exec(saidByDown) ?? [];
       await onMachine(agent, ['sh', '-ec', step.replace('systemctl daemon-reload', 'true')]);
       await resetHost(host);

@@ -1,5 +1,5 @@
 /** Which Node the demo and the tests use. The piece `machines` starts them with a real Node 18. */
-import { cpSync, mkdirSync, readdirSync, readFileSync, utimesSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, readdirSync, utimesSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect, test } from 'vitest';
 import { tryRun } from '../support/command.ts';
@@ -9,7 +9,12 @@ import { temporaryDirectory } from '../support/temporary-directory.ts';
 /** A clone with the real preparation, on a machine whose Node has this version. */
 function cloneWith(version: string) {
   const root = temporaryDirectory();
-  for (const name of ['prepare/prepare.sh', 'prepare/prepare-node.sh', 'release/node.sha512'])
+  for (const name of [
+    'prepare/prepare.sh',
+    'prepare/prepare-node.sh',
+    'build/check-node.sh',
+    'release/node.sha512',
+  ])
     cpSync(join(repository, 'deploy', name), join(root, 'deploy', name));
 
   const put = (path: string, script: string): void => {
@@ -18,7 +23,7 @@ function cloneWith(version: string) {
   };
   put(
     'bin/node',
-    `case $1 in --version) echo v${version} ;; --print) echo x64 ;; *) [ -e installed ] ;; esac`,
+    `case $1 in --version) echo v${version} ;; --print) echo x64 ;; -e) [ ${Number.parseInt(version, 10)} -ge 26 ] ;; *) [ -e installed ] ;; esac`,
   );
   put('bin/npm', '[ $1 != ci ] || touch installed');
   put('pinned', 'echo pinned');
@@ -32,16 +37,11 @@ function cloneWith(version: string) {
   return { root, put, run };
 }
 
-test('the versions below are those that Vite supports', () => {
-  const { engines } = JSON.parse(readFileSync(join(repository, 'node_modules/vite/package.json'), 'utf8'));
-  expect(engines.node).toBe('^20.19.0 || >=22.12.0');
-});
-
-test.each(['20.19.0', '22.12.0', '24.0.0'])('Node %s is used as it is', async (version) => {
+test.each(['26.0.0', '28.1.0'])('Node %s is used as it is', async (version) => {
   expect((await cloneWith(version).run('need_node; node --version')).stdout).toBe(`v${version}\n`);
 });
 
-test.each(['18.19.0', '20.18.3', '21.7.3', '22.11.0'])(
+test.each(['18.19.0', '24.24.0', '25.9.0'])(
   'Node %s is named in one line, and replaced by the pinned one',
   async (version) => {
     const { stdout } = await cloneWith(version).run('need_node; node --version');
@@ -61,7 +61,7 @@ test('a failed download leaves nothing behind, and a complete one is not repeate
 });
 
 test('packages that do not load are installed again, once', async () => {
-  const { root, put, run } = cloneWith('24.0.0');
+  const { root, put, run } = cloneWith('26.0.0');
   for (const path of ['package-lock.json', 'node_modules/.package-lock.json']) put(path, '');
   utimesSync(join(root, 'package-lock.json'), 0, 0);
   expect(await run('need_packages; need_packages')).toMatchObject({ code: 0, stdout: '\n==> npm ci\n' });

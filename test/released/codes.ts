@@ -71,7 +71,7 @@ export function codesOf(entry: string): Readonly<Record<string, readonly string[
         keep(argument(code), argument(what), scope);
     }
   };
-  for (let before = -1; before !== found.size; ) {
+  for (let before = -1; before !== found.size;) {
     before = found.size;
     visit(program, null, inspect);
   }

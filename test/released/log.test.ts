@@ -5,7 +5,7 @@
 import { createHash } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { gunzipSync, gzipSync } from 'node:zlib';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { toReplicaId } from '../../raft/core/types.ts';
 import {
@@ -98,10 +98,10 @@ const OLDER_FIELDS: Readonly<Record<string, readonly string[]>> = {
 const ALL_FIELDS = [...FIELDS_UP_TO_LEVEL_10, ...LEVEL_11_FIELDS];
 
 if (RECORDED !== undefined)
-  writeFileSync(releasePath(RECORDED, FILE), gzipSync(JSON.stringify(sampleLogs())));
+  writeFileSync(releasePath(RECORDED, FILE), gzipSync(JSON.stringify(await sampleLogs())));
 
-test('the logs for the next release include a cluster at the highest feature level', () => {
-  const snapshots = sampleLogs().map(({ snapshot }) => snapshot);
+test('the logs for the next release include a cluster at the highest feature level', async () => {
+  const snapshots = (await sampleLogs()).map(({ snapshot }) => snapshot);
   const levels = snapshots.map((snapshot) => JSON.parse(snapshot).state.featureLevel);
   expect(levels).toContain(FEATURE_LEVEL);
   expect(ALL_FIELDS.filter((field) => !snapshots.join().includes(field))).toEqual([]);
@@ -159,13 +159,11 @@ function textOf(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString();
 }
 
-function sampleLogs(): readonly Log[] {
+async function sampleLogs(): Promise<readonly Log[]> {
   const token = grant('t1', { ttlMs: 100 * DAY_MS });
-  const random = fc
-    .sample(run, { numRuns: RANDOM_LOGS, seed: 1 })
-    .map(({ config, flannelHosts, steps }) =>
-      logOf(bootstrapCommand({ config, flannelHosts, token }), steps),
-    );
+  const random = (await fc.sample(run, { numRuns: RANDOM_LOGS, seed: 1 })).map(
+    ({ config, flannelHosts, steps }) => logOf(bootstrapCommand({ config, flannelHosts, token }), steps),
+  );
   return [
     encryptedLog(),
     applicationsLog(),

@@ -55,9 +55,9 @@ describe.each(RELEASES)('this build keeps from %s', (release) => {
   test('the types that a program was compiled against', { timeout: 120_000 }, async () => {
     const directory = temporaryDirectory();
     const compilerOptions = {
-      target: 'ES2023',
-      lib: ['ES2023', 'ESNext.Disposable'],
-      module: 'node20',
+      target: 'ESNext',
+      lib: ['ESNext'],
+      module: 'nodenext',
       types: ['node'],
       typeRoots: [join(root, 'node_modules/@types')],
       paths: { 'released/*': [releasePath(release, '*.d.ts')] },

@@ -1,5 +1,5 @@
 /** The layout of a service map, over any sequence of updates. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { NODE_HEIGHT } from '../../src/ui/page/model/geometry.ts';
 import { EMPTY_LAYOUT, type Link, layOut } from '../../src/ui/page/model/layout.ts';
@@ -13,7 +13,7 @@ const parse = (text: string): readonly Link[] =>
     return { from, to };
   });
 
-test('every linked node has a place of its own, and no line passes through a box', () => {
+test('every linked node has a place of its own, and no line passes through a box', async () => {
   const updates = fc.array(fc.tuple(fc.subarray(NODES), links), { maxLength: 3 });
   const property = fc.property(updates, (steps) => {
     let layout = EMPTY_LAYOUT;
@@ -31,16 +31,16 @@ test('every linked node has a place of its own, and no line passes through a box
         expect(boxesAt(x, y)).toBe(0);
     }
   });
-  fc.assert(property);
+  await fc.assert(property);
 });
 
-test('no node moves when links end or return, and their order does not matter', () => {
+test('no node moves when links end or return, and their order does not matter', async () => {
   const property = fc.property(links, (first) => {
     const before = layOut(NODES, first, EMPTY_LAYOUT);
     expect(layOut(NODES, first, layOut(NODES, [], before)).places).toEqual(before.places);
     expect(layOut(NODES, first.toReversed(), EMPTY_LAYOUT).places).toEqual(before.places);
   });
-  fc.assert(property);
+  await fc.assert(property);
 });
 
 test('peers share a column to the right of their client, and a cycle starts at its entry', () => {

@@ -27,7 +27,7 @@ export async function watchProspects(
   signal: AbortSignal,
 ): Promise<Prognosis> {
   const startedMs = performance.now();
-  for (let prognosis = await prognosisOf(host, own); ; ) {
+  for (let prognosis = await prognosisOf(host, own); ;) {
     const { step, hasResponses } = prognosis;
     const hasWaited = !waitsForVoters && performance.now() - startedMs >= START_MS;
     if (hasResponses && (step.kind === 'recover' || ('ifLost' in step && hasWaited))) onHopeless();

@@ -67,7 +67,7 @@ export function warnParent(text: string): void {
 export async function tellParent(message: Message): Promise<void> {
   if (process.send === undefined || !process.connected) return;
   await new Promise((resolve) => process.send?.(message, undefined, {}, resolve));
-  process.disconnect();
+  process.disconnect?.();
 }
 
 export interface DetachOptions {

@@ -25,7 +25,7 @@ export async function watchReports(
   const stop = (): void => interrupted.abort();
   process.once('SIGINT', stop); // a second SIGINT then ends the process at once
   try {
-    for (let last: string | null = null; !interrupted.signal.aborted; ) {
+    for (let last: string | null = null; !interrupted.signal.aborted;) {
       const startedMs = performance.now();
       const { steady, ...report } = await explained(context, read()).catch(failureReport);
       const pause = pauseMs(performance.now() - startedMs);

@@ -1,4 +1,4 @@
-/** Closes what was opened, in reverse order. Stands in for AsyncDisposableStack, which Node 20 lacks. */
+/** Closes what was opened, in reverse order. Unlike AsyncDisposableStack, it takes parts with `close`, and lists all errors. */
 export type Closable = AsyncDisposable | { close(): void | Promise<void> };
 
 export class Cleanup {

@@ -1,11 +1,7 @@
 /** Timeout helpers: abort signals that fire after a time, and limited waits for a promise. */
 import { setMaxListeners } from 'node:events';
 
-/**
- * A signal that aborts after `ms`, or when `parent` aborts. AbortSignal.any with AbortSignal.timeout cannot be used: in
- * Node 20 `any` holds its source signals weakly, so an otherwise unreferenced timeout is garbage-collected and never
- * fires.
- */
+/** A signal that aborts after `ms`, or when `parent` aborts. Unlike that of AbortSignal.timeout, its reason names the time. */
 export function deadline(ms: number, parent?: AbortSignal): AbortSignal {
   const controller = new AbortController();
   const abort = (): void => {

@@ -8,8 +8,6 @@
 import { PerformanceObserver } from 'node:perf_hooks';
 import { getHeapSpaceStatistics, type HeapSpaceInfo, setFlagsFromString } from 'node:v8';
 
-/** From this version on, V8 has a second, smaller optimising compiler. */
-const FIRST_NODE_WITH_MAGLEV = 24;
 const OLD_GROWTH_PERCENT = 30;
 /**
  * The least ratio of the old generation's data to the young generation's capacity at which the young
@@ -41,9 +39,8 @@ export function limitV8MemoryOfLongStart(): void {
  */
 export function limitV8Memory(): void {
   limitGrowth();
-  // Turn off the large optimising compiler, which takes 5 to 12 MB. Without Maglev it is the only optimising compiler
-  // and stays on, because turning it off would make a DNS lookup cost 70 % more.
-  if (Number.parseInt(process.versions.node, 10) >= FIRST_NODE_WITH_MAGLEV) setFlagsFromString('--no-opt');
+  // Turn off the large optimising compiler, which takes 5 to 12 MB. The smaller one, Maglev, stays on.
+  setFlagsFromString('--no-opt');
   shrinkAfterStart();
 }
 
@@ -69,8 +66,8 @@ function shrinkAfterStart(): void {
 }
 
 /**
- * Keeps the young generation small while the heap is small. Under steady work, V8 doubles the young generation up to 32
- * MB, or 128 MB in Node 24, however small the heap is. That limit is fixed when Node starts, but the factor of growth
+ * Keeps the young generation small while the heap is small. Under steady work, V8 doubles the young generation up to its
+ * limit, however small the heap is. That limit is fixed when Node starts, but the factor of growth
  * is read at each collection.
  */
 function limitYoungGeneration(): void {

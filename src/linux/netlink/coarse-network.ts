@@ -32,7 +32,7 @@ export function mayOverlap(network: CoarseNetwork, route: Buffer): boolean {
 
 /** The offset of the destination in a route message; -1 if there is none. */
 function destination(route: Buffer): number {
-  for (let at = ROUTE_BYTES; at + 8 <= route.length; ) {
+  for (let at = ROUTE_BYTES; at + 8 <= route.length;) {
     if (readU16.call(route, at + 2) === RTA.dst) return at + 4;
     at += Math.max(4, (readU16.call(route, at) + 3) & ~3);
   }

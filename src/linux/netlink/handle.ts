@@ -227,7 +227,7 @@ export class NetlinkHandle {
   /** Carries out all requests in order. Returns the errors of those that failed, by their place in `requests`. */
   async change(requests: readonly Request[]): Promise<ReadonlyMap<number, NetlinkError>> {
     const errors = new Map<number, NetlinkError>();
-    for (let done = 0; done < requests.length; ) {
+    for (let done = 0; done < requests.length;) {
       const first = done;
       done = await this.#exchange('change', () => this.#changePack(requests, first, errors));
       if (done < requests.length) await nextTurn();
@@ -344,7 +344,7 @@ export class NetlinkHandle {
     this.#writer.flag(NLM_F.ack);
     this.#socket.send(this.#writer.bytes(), 'change');
     const lastSeq = this.#seq;
-    for (let answered = false; !answered; ) {
+    for (let answered = false; !answered;) {
       for (const message of this.#answers('change', firstSeq)) {
         if (message.type !== NLMSG.error) continue;
         const place = first + message.seq - firstSeq;

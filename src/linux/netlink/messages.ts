@@ -178,7 +178,7 @@ export function decodeRoute(data: Buffer): RouteMessage | null {
   let table = u8(data, 4);
   // A route that matches on a source prefix is unlike ours, and so not `plain`.
   let plain = u8(data, 2) === 0;
-  for (let at = ROUTE_BYTES; at < data.length; ) {
+  for (let at = ROUTE_BYTES; at < data.length;) {
     const end = attributeEnd(data, at);
     const start = at + 4;
     switch (attributeType(data, at)) {
@@ -249,7 +249,7 @@ export function decodeRoute(data: Buffer): RouteMessage | null {
 /** Decodes a list of `struct rtnexthop`. Like an attribute, each begins with its length. */
 function decodeNextHops(data: Buffer): readonly NextHopMessage[] {
   const hops: NextHopMessage[] = [];
-  for (let at = 0; at < data.length; ) {
+  for (let at = 0; at < data.length;) {
     const end = attributeEnd(data, at);
     const hop = data.subarray(at, end);
     const found = attributes(hop, NEXT_HOP_BYTES);
@@ -339,7 +339,7 @@ export function decodeNeighbour(data: Buffer): NeighbourMessage {
   let ip: Ip | null = null;
   let mac: Mac | null = null;
   let plain = true;
-  for (let at = NEIGHBOUR_BYTES; at < data.length; ) {
+  for (let at = NEIGHBOUR_BYTES; at < data.length;) {
     const end = attributeEnd(data, at);
     const start = at + 4;
     const type = attributeType(data, at);

@@ -49,7 +49,7 @@ export async function follow<T>(
   signal: AbortSignal,
   report: (result: Result<T | null>) => void,
 ): Promise<void> {
-  for (let after = ''; !signal.aborted; ) {
+  for (let after = ''; !signal.aborted;) {
     const result = await ask<{ version: string; view: T } | null>(name, { after }, signal);
     if (signal.aborted) return;
     if ('failure' in result) {

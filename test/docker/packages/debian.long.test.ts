@@ -76,7 +76,7 @@ describe.concurrent('the Debian package', () => {
       echo "$others" | grep -iE '6473|6474|tsflannel' || true`,
     ]);
 
-  test.sequential('builds reproducibly, and builds for the other architecture', async () => {
+  test('builds reproducibly, and builds for the other architecture', { concurrent: false }, async () => {
     const again = await pack(join(directory, 'again'));
     expect(sha512(again)).toBe(sha512(tarball));
     const second = await buildDeb(again, join(directory, 'again-deb'));
@@ -85,7 +85,7 @@ describe.concurrent('the Debian package', () => {
     expect(await buildDeb(tarball, join(directory, 'arm'), 'arm64')).toContain('_arm64.deb');
   });
 
-  test.sequential('includes a software bill of materials', () => {
+  test('includes a software bill of materials', { concurrent: false }, () => {
     const names = JSON.parse(readFileSync(billOf(deb), 'utf8')).components.map(
       (each: { readonly name: string; readonly version: string }) => `${each.name}@${each.version}`,
     );
@@ -95,12 +95,14 @@ describe.concurrent('the Debian package', () => {
     expect(names.join()).not.toContain('vitest');
   });
 
-  test.sequential('has a manual whose links work', async () => {
+  test('has a manual whose links work', { concurrent: false }, async () => {
     await run(['dpkg-deb', '--extract', deb, join(directory, 'extracted')]);
     expect(brokenLinks(join(directory, 'extracted'))).toEqual([]);
   });
 
-  test.sequential("of a candidate sorts before the release, and has a name that GitHub keeps, and the publisher's contact", async () => {
+  test("of a candidate sorts before the release, and has a name that GitHub keeps, and the publisher's contact", {
+    concurrent: false,
+  }, async () => {
     const candidate = join(directory, 'candidate');
     mkdirSync(candidate);
     const script = `
@@ -118,11 +120,15 @@ describe.concurrent('the Debian package', () => {
     );
   });
 
-  test.sequential('is compressed with xz, because dpkg on Debian 11 does not support zstd', () => {
+  test('is compressed with xz, because dpkg on Debian 11 does not support zstd', {
+    concurrent: false,
+  }, () => {
     expect(readFileSync(deb).includes('data.tar.xz')).toBe(true);
   });
 
-  test.sequential('installs completely on a host without Node, and starts no service', async () => {
+  test('installs completely on a host without Node, and starts no service', {
+    concurrent: false,
+  }, async () => {
     expect((await root.tryRun(['node', '--version'])).code).not.toBe(0);
     await install();
     expect((await root.tryRun(['node', '--version'])).code).not.toBe(0);
@@ -140,7 +146,9 @@ describe.concurrent('the Debian package', () => {
     ]);
   });
 
-  test.sequential('init hands over to the systemd service, which runs the bundled Node', async () => {
+  test('init hands over to the systemd service, which runs the bundled Node', {
+    concurrent: false,
+  }, async () => {
     const init: InitResult = JSON.parse(
       await root.run(['tsflannel', 'init', '--iface', 'eth0', '--detach', '--json']),
     );
@@ -152,7 +160,7 @@ describe.concurrent('the Debian package', () => {
     await healthyStatus();
   });
 
-  test.sequential('an upgrade restarts the agent, and no packet is lost meanwhile', async () => {
+  test('an upgrade restarts the agent, and no packet is lost meanwhile', { concurrent: false }, async () => {
     const { lease } = await healthyStatus();
     const pid = await root.shell('cat /run/tsflannel/agent.pid');
     const ping = new RunningPing(b.host, lease?.subnet?.replace('/24', '') ?? '');
@@ -178,7 +186,9 @@ describe.concurrent('the Debian package', () => {
     return stderr;
   };
 
-  test.sequential('an upgrade is refused while a member is too old, but not once that member is off', async () => {
+  test('an upgrade is refused while a member is too old, but not once that member is off', {
+    concurrent: false,
+  }, async () => {
     await using tooOld = await unpackTooOldBuild();
     await exchange(b, tooOld.executable);
     await becomes('the status', () => root.shell('tsflannel status || true'), /older than\s1\.3\.0/);
@@ -190,7 +200,9 @@ describe.concurrent('the Debian package', () => {
     await b.agent();
   });
 
-  test.sequential('an upgrade is refused while the agent is too old, but not once it is stopped', async () => {
+  test('an upgrade is refused while the agent is too old, but not once it is stopped', {
+    concurrent: false,
+  }, async () => {
     await root.shell(`
       sed -i 's/^  "version": .*/  "version": "0.10.0",/' /usr/lib/tsflannel/package.json
       systemctl restart tsflannel`);
@@ -210,7 +222,9 @@ describe.concurrent('the Debian package', () => {
   };
   const firewalldService = '/etc/firewalld/services/tsflannel.xml';
 
-  test.sequential('removal stops the agent but keeps its data and container networking, and a reinstall resumes', async () => {
+  test('removal stops the agent but keeps its data and container networking, and a reinstall resumes', {
+    concurrent: false,
+  }, async () => {
     const { lease } = await healthyStatus();
     await root.shell(`
       mkdir -p ${dirname(DROP_IN)} /etc/firewalld/zones
@@ -232,7 +246,9 @@ describe.concurrent('the Debian package', () => {
     await root.run(['rm', '/etc/firewalld/zones/public.xml']);
   });
 
-  test.sequential('a purge does not prompt and leaves no files, with or without a prior removal', async () => {
+  test('a purge does not prompt and leaves no files, with or without a prior removal', {
+    concurrent: false,
+  }, async () => {
     await root.run(['tsflannel', 'docker-opts', '--format', 'dropin', '--apply']);
     await root.run(['dpkg', '--purge', 'tsflannel']);
     expect(await kernelState()).toBe('');
@@ -253,7 +269,9 @@ describe.concurrent('the Debian package', () => {
   });
 
   if (process.env['TSFLANNEL_TEST_LONG'] === '1') {
-    test.sequential('an agent with its own --data-dir returns from a boot once the advice of init is followed', async () => {
+    test('an agent with its own --data-dir returns from a boot once the advice of init is followed', {
+      concurrent: false,
+    }, async () => {
       await install();
       const output = await root.shell(
         "tsflannel init --iface eth0 --backend vxlan --data-dir '/my data' --detach",
@@ -266,7 +284,7 @@ describe.concurrent('the Debian package', () => {
       expect((await healthyStatus()).node.id).toBe(node.id);
     });
 
-    test.sequential("doctor --fix restores udev's link file", async () => {
+    test("doctor --fix restores udev's link file", { concurrent: false }, async () => {
       const shipped = await root.shell('cat /usr/lib/systemd/network/50-tsflannel.link');
       // The lab has no udev, so this does what udev does without the file.
       await root.shell(`
@@ -341,7 +359,7 @@ describe.concurrent('the container image', () => {
     return await becomes('the status', status, expected);
   }
 
-  test.sequential('builds offline from a base image that has its dependencies', async () => {
+  test('builds offline from a base image that has its dependencies', { concurrent: false }, async () => {
     const tar = join(directory, 'base.tar');
     await baseImage(tar);
     await engine.docker(['import', tar, 'base']);
@@ -360,7 +378,9 @@ describe.concurrent('the container image', () => {
     );
   });
 
-  test.sequential("creates a cluster with the compose file's privileges, and keeps its lease when recreated", async () => {
+  test("creates a cluster with the compose file's privileges, and keeps its lease when recreated", {
+    concurrent: false,
+  }, async () => {
     const first = await start(['init', '--iface', 'eth0'], { health: 'healthy', problems: [], version });
     const logs = ['docker', '--host', engine.socket, 'logs', 'tsflannel'];
     await eventually('the agent sees the engine', async () =>
@@ -374,7 +394,7 @@ describe.concurrent('the container image', () => {
     expect(second.lease).toMatchObject({ subnet: first.lease?.subnet });
   });
 
-  test.sequential('uninstall only names the guide, whose steps remove the rules', async () => {
+  test('uninstall only names the guide, whose steps remove the rules', { concurrent: false }, async () => {
     const docker = ['docker', '--host', engine.socket];
     expect(await tryRun([...docker, 'exec', 'tsflannel', 'tsflannel', 'uninstall', '--yes'])).toMatchObject({
       code: 7,

@@ -1,6 +1,6 @@
 /**
  * The README's command in a fresh clone, with the real build and a real sshd. The laptop has no route to a registry, so npm
- * installs from a cache. For the same reason, the image `node:24` is made of this machine's files and the pinned Node.
+ * installs from a cache. For the same reason, the image `node:26` is made of this machine's files and the pinned Node.
  */
 import { appendFileSync, existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -93,7 +93,7 @@ describe('deploy/install-over-ssh.sh in a fresh clone', { timeout: TIMEOUT_MS },
     symlinkSync('/usr/bin/mawk', join(directory, 'npm', process.arch, 'bin/awk'));
     await run(['tar', '--append', '--file', image, '-C', directory, 'npm/cache', `npm/${process.arch}`]);
     const variables = `PATH=/npm/${process.arch}/bin:/usr/bin:/bin npm_config_cache=/npm/cache npm_config_offline=true npm_config_registry=${registry}`;
-    await engine.docker(['import', '--change', `ENV ${variables}`, image, 'node:24'], options);
+    await engine.docker(['import', '--change', `ENV ${variables}`, image, 'node:26'], options);
 
     const bin = join(directory, 'without-node');
     mkdirSync(bin);

@@ -60,16 +60,15 @@ describe('the npm tarball', () => {
 });
 
 describe.each([
-  { npm: 10, nodeMajor: 20, gitOptions: [] },
-  { npm: 11, nodeMajor: 22, gitOptions: [] },
-  { npm: 12, nodeMajor: 26, gitOptions: ['--allow-git=root'] },
-])('npm $npm on Node $nodeMajor', ({ npm, nodeMajor, gitOptions }) => {
+  { npm: 11, gitOptions: [] },
+  { npm: 12, gitOptions: ['--allow-git=root'] },
+])('npm $npm', ({ npm, gitOptions }) => {
   const home = join(directory, `npm-${npm}`);
   const clone = join(home, 'clone');
   let options: RunOptions;
 
   beforeAll(async () => {
-    const node = pinnedNodes('x64').find((each) => each.startsWith(`${nodeMajor}.`)) ?? expect.unreachable();
+    const [node = expect.unreachable()] = pinnedNodes('x64');
     const PATH = [await installNpm(home, npm), await installNode(home, node), '/usr/bin', '/bin'].join(':');
     options = { env: { PATH, GZIP_LEVEL: '1', DPKG_DEB_COMPRESSOR_TYPE: 'none' }, timeoutMs: 600_000 };
     await commitTree(clone);

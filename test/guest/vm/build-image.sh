@@ -18,7 +18,7 @@ new=$(mktemp -d "$1.XXXXXX")
 trap 'rm -rf "$new"' EXIT
 root=$new/root
 say "a Debian machine in $1"
-packages=systemd-sysv,systemd-resolved,udev,dbus,kmod,procps,iproute2,iputils-ping,openssh-server,libstdc++6
+packages=systemd-sysv,systemd-resolved,udev,dbus,kmod,procps,iproute2,iputils-ping,openssh-server,libstdc++6,libatomic1
 packages+=,linux-image-cloud-amd64,initramfs-tools,zstd,busybox-static
 packages+=,docker.io,iptables,nftables,wireguard-tools,iperf3,tcpdump
 if [ "$variant" = selinux ]; then

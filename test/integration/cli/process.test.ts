@@ -35,7 +35,7 @@ const { agent, file, path, run: runInProcess } = useFakeHost();
 
 let program: string;
 
-// Node 20 runs no TypeScript. The bundle needs package.json for the version, and node_modules for native code.
+// A bundle starts much sooner than the source. It needs package.json for the version, and node_modules for native code.
 beforeAll(async () => {
   const root = fileURLToPath(new URL('../../../', import.meta.url));
   const directory = mkdtempSync(join(tmpdir(), 'tsflannel-program-'));
@@ -47,7 +47,7 @@ beforeAll(async () => {
     outfile: program,
     bundle: true,
     platform: 'node',
-    target: 'node20',
+    target: 'node26',
     external: ['koffi', 'level'],
     define: { 'import.meta.url': '__filename' },
   });

@@ -15,6 +15,7 @@ const SCRIPTS = [
   'release/build-if-needed.sh',
   'release/sources.sh',
   'release/node.sha512',
+  'build/check-node.sh',
   'prepare/prepare.sh',
   'prepare/prepare-node.sh',
 ];
@@ -48,7 +49,10 @@ function put(path: string, text: string): void {
 }
 const putProgram = (path: string, script: string): void => put(path, `#!/bin/sh\n${script}\n`);
 const putNode = (path: string, version: string): void =>
-  putProgram(path, `case $1 in --version) echo v${version} ;; --print) echo x64 ;; esac`);
+  putProgram(
+    path,
+    `case $1 in --version) echo v${version} ;; --print) echo x64 ;; -e) [ ${Number.parseInt(version, 10)} -ge 26 ] ;; esac`,
+  );
 const putDocker = (): void =>
   putProgram('bin/docker', '[ $1 = run ] || exit 0; echo "docker $*" >>calls; deploy/release/release.sh');
 
@@ -155,9 +159,9 @@ test('replaces an older Node', async () => {
   putNode('bin/node', '18.19.0');
   putProgram('deploy/release/fetch-node.sh', 'mkdir -p "$2/bin"; cp pinned "$2/bin/node"');
   putProgram('deploy/prepare/fetch-npm.sh', '');
-  putNode('pinned', '24.24.0');
+  putNode('pinned', '26.15.1');
   expect(await install()).toMatchObject(installed('first'));
-  expect(calls()).toEqual(['built with v24.24.0']);
+  expect(calls()).toEqual(['built with v26.15.1']);
 });
 
 test.each([
@@ -167,7 +171,7 @@ test.each([
   change();
   putDocker();
   expect(await install()).toMatchObject(installed('first'));
-  expect(calls()[0]).toContain('my clone:/clone node:24 /clone/deploy/release-in-container.sh --quick');
+  expect(calls()[0]).toContain('my clone:/clone node:26 /clone/deploy/release-in-container.sh --quick');
 });
 
 test('names both ways to build if the machine has neither, or its Docker does not respond', async () => {

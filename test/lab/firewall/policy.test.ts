@@ -1,5 +1,5 @@
 /** The policy table on a real kernel, mainly against `isPermitted` on random policies. One host has the rules, and its peer none. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
 import { bridgeOf } from '../../../src/cluster/state/networks/named-network.ts';
 import { mainTable } from '../../../src/dataplane/firewall/rules/main/main-table.ts';
@@ -85,7 +85,7 @@ test('the kernel passes exactly what the function permits', { timeout: 600_000 }
   const containers = fc.array(identity, { minLength: ALL, maxLength: ALL });
   const handles = new Set<string | undefined>();
   const verdicts = new Set<boolean>();
-  const agree = fc.asyncProperty(entries(QUALIFIED, 2), containers, async (allowFrom, drawn) => {
+  const agree = fc.property(entries(QUALIFIED, 2), containers, async (allowFrom, drawn) => {
     const all = drawn.map((each, place) => {
       const peer = peers[place] ?? expect.unreachable();
       return { ...each, address: toIp(peer.address), peer };

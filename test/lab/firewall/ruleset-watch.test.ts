@@ -56,7 +56,7 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
 
   const aPass = (): Promise<Outcome> => eventually('a pass', () => passes[0]);
 
-  test.sequential('missing tables are detected from the kernel without running a tool', () => {
+  test('missing tables are detected from the kernel without running a tool', { concurrent: false }, () => {
     const lacks = [
       watch.lacksTable(4, 'tsflannel'),
       watch.lacksTable(6, 'tsflannel'),
@@ -67,7 +67,9 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
     expect(agent.commands.join()).not.toContain('docker-bridges');
   });
 
-  test.sequential('no firewall tool runs while the rules are unchanged, regardless of traffic', async () => {
+  test('no firewall tool runs while the rules are unchanged, regardless of traffic', {
+    concurrent: false,
+  }, async () => {
     await delay(STABLE_MS);
     await settle();
     await host.run(['ping', '-c', '1', '127.0.0.1']);
@@ -76,7 +78,9 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
     expect([agent.commands, passes]).toEqual([[], []]);
   });
 
-  test.sequential('disabled forwarding is re-enabled immediately, without running a tool', async () => {
+  test('disabled forwarding is re-enabled immediately, without running a tool', {
+    concurrent: false,
+  }, async () => {
     await sysctlsOf(host).write('net/ipv4/ip_forward', '0');
     expect(await aPass()).toBe('repaired');
     expect([await host.sysctl('net.ipv4.ip_forward'), agent.commands]).toEqual(['1', []]);
@@ -94,7 +98,7 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
     return [table, ...heads, ...(rules.match(/-A TSFLANNEL-FORWARD .*/g) ?? [])].join('\n');
   }
 
-  test.sequential.each([
+  test.each([
     ['iptables -F', () => iptables(host, variant, '-F')],
     ['a deleted tsflannel rule', () => iptables(host, variant, '-D TSFLANNEL-FORWARD 1')],
     [
@@ -114,7 +118,7 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
           '*filter\n:FORWARD ACCEPT\nCOMMIT\n*raw\nCOMMIT\n',
         ),
     ],
-  ])("%s is repaired on the kernel's notification", async (_, damage) => {
+  ])("%s is repaired on the kernel's notification", { concurrent: false }, async (_, damage) => {
     await settle();
     const right = await ours();
     await damage();
@@ -122,7 +126,9 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
     await eventually('the rules are back', async () => (await ours()) === right || undefined);
   });
 
-  test.sequential('a foreign rule change causes one reconciliation, which writes nothing', async () => {
+  test('a foreign rule change causes one reconciliation, which writes nothing', {
+    concurrent: false,
+  }, async () => {
     await settle();
     await iptables(host, variant, '-A INPUT -s 192.0.2.1 -j DROP');
     expect(await aPass()).toBe('unchanged');
@@ -131,7 +137,9 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
     expect(agent.commands).toEqual([]);
   });
 
-  test.sequential('the ruleset generation increases by one per transaction, regardless of its size', async () => {
+  test('the ruleset generation increases by one per transaction, regardless of its size', {
+    concurrent: false,
+  }, async () => {
     const before = watch.generation();
     await runTool(
       host,

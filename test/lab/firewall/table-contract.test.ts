@@ -5,7 +5,7 @@
 
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { NOT_STRICT } from '../../../src/dataplane/firewall/strict-forwarding.ts';
 import { Cleanup } from '../../../src/lib/async/cleanup.ts';
@@ -391,7 +391,7 @@ test.each(DEBIAN_RELEASES)(
   { timeout: 600_000 },
   async (release) => {
     writeTools(host.tools, { release });
-    const property = fc.asyncProperty(fc.array(anyChange, { minLength: 12 }), async (changes) => {
+    const property = fc.property(fc.array(anyChange, { minLength: 12 }), async (changes) => {
       {
         await using agent = startAgent(...CONTAINER_TABLES);
         await agent.follow(shop.apply(API));

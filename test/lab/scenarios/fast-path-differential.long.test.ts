@@ -97,7 +97,7 @@ async function chatter(flow: Flow, exchanges: number): Promise<void> {
 /** Exchanges bursts of packets until `rounds` of them have taken the fast path in both directions. */
 async function makeFast(flow: Flow, rounds = 1, burst = 1): Promise<void> {
   const deadline = performance.now() + 60_000;
-  for (let left = rounds, misses = 0; left > 0; ) {
+  for (let left = rounds, misses = 0; left > 0;) {
     const areFast = [await deliver(flow, 'client', DATA, burst), await deliver(flow, 'server', DATA, burst)];
     if (!areFast.includes(false)) left--;
     // One miss may only have renewed a verdict.

@@ -1,7 +1,7 @@
 /** Fuzz targets of the agent: its input from other hosts, users, files, container engines and firewalls. */
 
 import { createHash } from 'node:crypto';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { toReplicaId, toTerm } from '../../../raft/core/types.ts';
 import { isMethodName, isRequest, METHODS } from '../../../src/api/protocol.ts';
 import { formatToken, parseToken } from '../../../src/cluster/admission/token.ts';
@@ -210,7 +210,7 @@ const FILE_TARGETS: readonly Target[] = [
   ),
   throwing(
     'command in the log',
-    fc.sample(command, { seed: 1, numRuns: 64 }).map(encodeCommand),
+    (await fc.sample(command, { seed: 1, numRuns: 64 })).map(encodeCommand),
     decodeCommand,
     [UnknownCommandError],
     { encode: encodeCommand },

@@ -1,6 +1,6 @@
 /** Fuzz targets of the Raft library: messages from other replicas, and the records on a replica's disk. */
 import { crc32 } from 'node:zlib';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 
 import { toLogIndex, toReplicaId, toTerm, ZERO_ENTRY } from '../../../raft/core/types.ts';
 import { DecodeError } from '../../../raft/storage/bytes.ts';
@@ -40,7 +40,7 @@ const WIRE = [DecodeError];
 const DISK = [DecodeError, UnknownFormatError];
 const FRAME_BYTES_MAX = 4_096;
 
-const messages = fc.sample(message, SAMPLES).map(encodeMessage);
+const messages = (await fc.sample(message, SAMPLES)).map(encodeMessage);
 const position = { writeSequence: 7, term: toTerm(2) };
 const link = startOfChain(ZERO_ENTRY);
 const firstEntry = { term: toTerm(1), index: toLogIndex(1) };
@@ -77,7 +77,7 @@ function withFenceChecksums(file: Buffer): Buffer {
 /** Reads frames as a socket delivers them: in pieces, some of a single byte. */
 function readFrames(stream: Buffer): void {
   const reader = new FrameReader(FRAME_BYTES_MAX);
-  for (let at = 0; at < stream.length; ) {
+  for (let at = 0; at < stream.length;) {
     const size = at % 3 === 0 ? 1 : 97;
     reader.push(stream.subarray(at, at + size));
     at += size;
@@ -118,14 +118,14 @@ export const RAFT_TARGETS: readonly Target[] = [
   ),
   throwing(
     'log record',
-    fc.sample(entry, SAMPLES).map((one) => encodeLogRecord(link, { ...one, ...firstEntry }).bytes),
+    (await fc.sample(entry, SAMPLES)).map((one) => encodeLogRecord(link, { ...one, ...firstEntry }).bytes),
     (input) => decodeLogRecord(link, input),
     DISK,
     { repair: chained },
   ),
   throwing(
     'snapshot record',
-    fc.sample(fc.tuple(entryId, configuration), SAMPLES).map(([last, voters]) => {
+    (await fc.sample(fc.tuple(entryId, configuration), SAMPLES)).map(([last, voters]) => {
       const sha256 = Buffer.alloc(32, 1);
       return encodeSnapshotRecord({ last, configuration: voters, generation: 3, length: 1_000, sha256 });
     }),

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {
   type KeyValueOp,
@@ -288,9 +288,9 @@ describe('the checker compared with a brute-force search', () => {
     });
   });
 
-  it('gives the same verdict on thousands of valid and invalid histories', () => {
+  it('gives the same verdict on thousands of valid and invalid histories', async () => {
     const counts = { linearizable: 0, 'not-linearizable': 0 };
-    fc.assert(
+    await fc.assert(
       fc.property(histories, (history) => {
         const expected = isLinearizableByPermutation(history) ? 'linearizable' : 'not-linearizable';
         counts[expected]++;

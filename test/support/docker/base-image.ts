@@ -4,7 +4,16 @@ import { basename, dirname, join } from 'node:path';
 import { run } from '../command.ts';
 
 /** The Debian packages of the image; their dependencies come along. */
-const WANTED = ['dash', 'coreutils', 'dpkg', 'ncurses-base', 'iptables', 'nftables', 'libstdc++6'];
+const WANTED = [
+  'dash',
+  'coreutils',
+  'dpkg',
+  'ncurses-base',
+  'iptables',
+  'nftables',
+  'libstdc++6',
+  'libatomic1',
+];
 
 const TABLES = ['iptables', 'ip6tables'].flatMap((name) => [name, `${name}-save`, `${name}-restore`]);
 /** Paths that no package lists: the links of a merged /usr and of update-alternatives, and /tmp. */

@@ -32,7 +32,7 @@ install -d -o postgres /var/lib/postgresql/data
 SETUP
 
 docker commit --change 'CMD ["bash"]' example-root debian:13
-docker tag debian:13 python:3.13
+docker tag debian:13 python:3.15
 docker rm example-root
 
 # image NAME ARGUMENT...: an image with the settings of a container that "docker create" gets these arguments for.

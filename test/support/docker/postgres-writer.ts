@@ -25,7 +25,7 @@ const MORE_ROWS = 20;
 /** The services `writer` and `db`, whose data is in the volume or directory `source`. */
 export function postgresServices(source: string): object {
   return {
-    writer: { image: 'python:3.13', command: ['python', '-c', WRITER], stop_signal: 'SIGKILL' },
+    writer: { image: 'python:3.15', command: ['python', '-c', WRITER], stop_signal: 'SIGKILL' },
     db: {
       image: 'postgres:17',
       restart: 'always',

@@ -81,7 +81,7 @@ export class RealApiServer implements ApiBackend {
     const upstream = this.#request(method, url, { ...headers, authorization: `Bearer ${this.#agentToken}` });
     upstream.on('error', () => response.destroy());
     upstream.on('response', (result) => {
-      // The agent may have gone meanwhile, and Node 24 throws for a pipeline into a closed stream.
+      // The agent may have gone meanwhile, and Node throws for a pipeline into a closed stream.
       if (response.destroyed) {
         result.destroy();
         return;

@@ -1,6 +1,6 @@
 /** fast-check generators of Raft messages. */
 
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { Message } from '../../../raft/core/messages.ts';
 import { type Entry, type EntryId, toLogIndex, toReplicaId, toTerm } from '../../../raft/core/types.ts';
 import { MAX_SNAPSHOT_BYTES } from '../../../raft/limits.ts';

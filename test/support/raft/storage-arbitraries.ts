@@ -1,6 +1,6 @@
 /** fast-check generators of stored and sent values. */
 
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   type Configuration,
   type Entry,

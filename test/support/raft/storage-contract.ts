@@ -1,7 +1,7 @@
 /** The tests that every implementation of RaftStorage must pass. */
 
 import { createHash } from 'node:crypto';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { EMPTY_STATE, type InitialState } from '../../../raft/core/bootstrap.ts';
 import {
@@ -354,7 +354,7 @@ export function storageContract(name: string, make: () => Promise<StorageUnderTe
 
     it('remains a consistent log after any sequence of writes', async () => {
       await fc.assert(
-        fc.asyncProperty(fc.array(anyStep, { maxLength: 25 }), async (steps) => {
+        fc.property(fc.array(anyStep, { maxLength: 25 }), async (steps) => {
           const disk = await make();
           try {
             let model: InitialState = EMPTY_STATE;

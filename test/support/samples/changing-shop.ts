@@ -1,5 +1,5 @@
 /** The catalogs of host 1 while containers come and go on three hosts. Unchanged inputs keep their identity, as in an agent. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { HostList } from '../../../src/cluster/state/containers/host-list.ts';
 import type { NodeId } from '../../../src/cluster/state/members/node-id.ts';
 import { view } from '../../../src/cluster/state/state.ts';

@@ -1,5 +1,5 @@
 /** Byte arrays for property tests. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 
 /**
  * Up to `maxLength` bytes. Without `size`, fast-check makes at most ten, whatever `maxLength` says. Counterexamples are not

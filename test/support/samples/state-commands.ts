@@ -1,5 +1,5 @@
 /** Random commands for property tests. There are few hosts, subnets and tokens, so that commands often collide. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { toReplicaId } from '../../../raft/core/types.ts';
 import {
   type AcquireCommand,

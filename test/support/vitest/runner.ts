@@ -1,5 +1,5 @@
 /** Runs the tests of a file. It skips the steps after a failed one, before any of their hooks can wait or fail. */
-import { type RunnerTask, type RunnerTestCase, type RunnerTestSuite, TestRunner } from 'vitest';
+import { type RunnerTask, type RunnerTestSuite, TestRunner } from 'vitest';
 import { failedStepBefore } from '../steps.ts';
 
 // Vitest takes a runner from the default export of its file.
@@ -16,7 +16,9 @@ export default class StepRunner extends TestRunner {
   }
 
   /** Vitest would drop the errors of a test that also calls `skip`, such as those of `expect.soft` or of a hook. */
-  onAfterRetryTask({ result }: RunnerTestCase): void {
+  override async onAfterRetryTask(...args: Parameters<TestRunner['onAfterRetryTask']>): Promise<void> {
+    await super.onAfterRetryTask(...args);
+    const [{ result }] = args;
     if (result?.errors?.length) Object.assign(result, { state: 'fail', pending: false });
   }
 }

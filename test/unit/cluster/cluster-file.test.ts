@@ -1,7 +1,7 @@
 /** cluster.json and the files of an epoch: they are read back as written, private, and refused when damaged. */
 import { mkdir, readdir, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { beforeEach, describe, expect, it } from 'vitest';
 import {
   changeMembership,
@@ -63,8 +63,8 @@ describe('cluster.json', () => {
     await expect(loadClusterFile(directory)).rejects.toThrow(/Cannot read/);
   });
 
-  it('decodes to undefined for any value that tsflannel did not write', () => {
-    fc.assert(
+  it('decodes to undefined for any value that tsflannel did not write', async () => {
+    await fc.assert(
       fc.property(fc.json(), (text) => {
         expect(parseClusterFile(text)).toBeUndefined();
       }),

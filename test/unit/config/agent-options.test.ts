@@ -1,6 +1,6 @@
 import { stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {
   AGENT_OPTION_NAMES,
@@ -154,12 +154,12 @@ it.each<[RawAgentOptions, string]>([
 });
 
 describe('stored agent options', () => {
-  it('read back as written', () => {
+  it('read back as written', async () => {
     const raw = fc.dictionary(
       fc.constantFrom(...AGENT_OPTION_NAMES),
       fc.array(fc.stringMatching(/^[ -~]{0,20}$/)),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(raw, (given) => {
         expect(
           decodeFile(AGENT_OPTIONS_FORMAT, new TextEncoder().encode(encodeFile(AGENT_OPTIONS_FORMAT, given))),
@@ -167,7 +167,7 @@ describe('stored agent options', () => {
       }),
     );
   });
-  it('never throw when decoding arbitrary bytes', () => {
+  it('never throw when decoding arbitrary bytes', async () => {
     for (const text of [
       '',
       '{}',
@@ -175,7 +175,7 @@ describe('stored agent options', () => {
       '{"formatVersion":1,"options":{"x":["1"]}}',
     ])
       expect(decodeFile(AGENT_OPTIONS_FORMAT, new TextEncoder().encode(text))).toBeUndefined();
-    fc.assert(fc.property(fc.uint8Array(), (bytes) => void decodeFile(AGENT_OPTIONS_FORMAT, bytes)));
+    await fc.assert(fc.property(fc.uint8Array(), (bytes) => void decodeFile(AGENT_OPTIONS_FORMAT, bytes)));
   });
   it('are empty if their file is missing, and give an error if it is corrupt', async () => {
     const path = join(temporaryDirectory(), 'agent.json');

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { narrowedKeys, narrowNetwork } from '../../../src/config/narrow-network.ts';
 import {
@@ -49,9 +49,9 @@ test('an IPv6 network is narrowed too', () => {
   expect(narrowedKeys(config, narrowed)).toBe('"IPv6Network": "fd00:0:1::/48"');
 });
 
-test('the narrowed network is valid, lies between the bounds and overlaps no LAN', () => {
+test('the narrowed network is valid, lies between the bounds and overlaps no LAN', async () => {
   const lan = fc.tuple(fc.nat(255), fc.nat(255)).map(([a, b]) => toCidr(`10.${a}.${b}.0/24`));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(lan, { minLength: 1, maxLength: 40, size: 'max' }), (used) => {
       const { Network: network = toCidr('0.0.0.0/0') } = networkConfig(narrowNetwork(WIDE, { used }));
       expect(used.filter((one) => cidrsOverlap(one, network))).toEqual([]);

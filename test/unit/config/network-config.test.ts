@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {
   formatNetworkConfig,
@@ -339,7 +339,7 @@ it('VNI and MTU are limited to what an IPv6 VXLAN device supports', () => {
   expect(refusalText(text(10_000))).toBe('VNI must be at most 9999 with EnableIPv6, not 10000');
 });
 
-it('configuration parsing never throws, and is idempotent on its own output', () => {
+it('configuration parsing never throws, and is idempotent on its own output', async () => {
   const key = fc.constantFrom(
     'Network',
     'SubnetLen',
@@ -354,7 +354,7 @@ it('configuration parsing never throws, and is idempotent on its own output', ()
     fc.jsonValue(),
     fc.constantFrom('10.5.0.0/16', '10.5.3.0', 24, 26, 'fc00::/48', true, { Type: 'vxlan' }),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(fc.jsonValue(), fc.dictionary(key, value)), (json) => {
       const result = parseNetworkConfig(JSON.stringify(json));
       if (!result.ok) return;
@@ -363,6 +363,6 @@ it('configuration parsing never throws, and is idempotent on its own output', ()
     }),
     { numRuns: 2_000 },
   );
-  fc.assert(fc.property(fc.string(), (text) => void parseNetworkConfig(text)));
+  await fc.assert(fc.property(fc.string(), (text) => void parseNetworkConfig(text)));
   parseNetworkConfig(`{"Network":${'['.repeat(30_000)}${']'.repeat(30_000)}}`);
 });

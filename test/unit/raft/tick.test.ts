@@ -1,8 +1,8 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it, vi } from 'vitest';
 import { TICK_MS, untilTick } from '../../../raft/tick.ts';
 
-it('a delay is aligned to a timer tick, is never zero, and is barely longer than requested', () => {
+it('a delay is aligned to a timer tick, is never zero, and is barely longer than requested', async () => {
   using now = vi.spyOn(performance, 'now');
   const property = fc.property(fc.nat(1e9), fc.integer({ min: TICK_MS, max: 1e8 }), (nowMs, pauseMs) => {
     now.mockReturnValue(nowMs);
@@ -11,7 +11,7 @@ it('a delay is aligned to a timer tick, is never zero, and is barely longer than
     expect(ms).toBeGreaterThan(pauseMs - TICK_MS + 1);
     expect(ms).toBeLessThanOrEqual(pauseMs + 2);
   });
-  fc.assert(property);
+  await fc.assert(property);
 });
 
 it('a short delay is not aligned to a timer tick', () => {

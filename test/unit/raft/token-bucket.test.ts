@@ -1,15 +1,15 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { TokenBucket, TokenBuckets } from '../../../raft/token-bucket.ts';
 
 const options = { burst: 5, intervalMs: 100, keysMax: 3 };
 
-it('the token bucket allows a burst, then one request per interval', () => {
+it('the token bucket allows a burst, then one request per interval', async () => {
   const gaps = fc.array(fc.oneof(fc.constant(0), fc.integer({ min: 0, max: 250 })), {
     minLength: 50,
     maxLength: 200,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(gaps, (all) => {
       const pace = new TokenBuckets(options);
       const taken: number[] = [];

@@ -1,5 +1,5 @@
 /** What is computed from a change equals what is computed from nothing, and leaves the rest alone. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { missingFrom, SetUnion } from '../../../src/lib/collections/set-union.ts';
 import type { Catalog } from '../../../src/services/catalog/catalog.ts';
@@ -21,7 +21,7 @@ function namesOf({ hosts, settings, services, local }: Catalog, usage: Usage, pr
   return selectNames(new Directory(hosts, settings.networks.named, services), local ?? [], usage, previous);
 }
 
-test('after any changes and lookups, services and names equal those of a fresh start', () => {
+test('after any changes and lookups, services and names equal those of a fresh start', async () => {
   const step = fc.record({
     change: anyChange,
     outcome: fc.constantFrom('answered', 'passedOn', 'askedUpstream', 'external'),
@@ -41,10 +41,10 @@ test('after any changes and lookups, services and names equal those of a fresh s
       expect([selection.shards, selection.heldOn]).toEqual([shards, heldOn]);
     }
   });
-  fc.assert(property, RUNS);
+  await fc.assert(property, RUNS);
 });
 
-test("a host's rules name exactly the remote containers that its own accept, or whose labels accept its own", () => {
+test("a host's rules name exactly the remote containers that its own accept, or whose labels accept its own", async () => {
   const property = fc.property(fc.array(anyChange, { minLength: 15 }), (changes) => {
     const shop = new ChangingShop();
     for (const catalog of changes.map((change) => shop.apply(change))) {
@@ -60,7 +60,7 @@ test("a host's rules name exactly the remote containers that its own accept, or 
       expect(networksWithPeers(catalog)[0]?.remote).toEqual(peers);
     }
   });
-  fc.assert(property, RUNS);
+  await fc.assert(property, RUNS);
 });
 
 test.each(['unknown', 'agent-gone', 'lost'] as const)(
@@ -98,7 +98,7 @@ test('a name is held if every local network has it, even on different hosts', ()
   expect([graceWith(1), graceWith(2)]).toEqual(['delayed-for-containers', 'held']);
 });
 
-test('an item is missing from a union only if none of its parts has it', () => {
+test('an item is missing from a union only if none of its parts has it', async () => {
   const parts = [[], [1], [1, 2], [2, 3], [4], [1, 4, 5]].map((items) => new Set(items));
   const union = fc.array(fc.constantFrom(...parts), { maxLength: 4 }).map((some) => new SetUnion(some));
   const property = fc.property(union, union, (other, items) => {
@@ -106,5 +106,5 @@ test('an item is missing from a union only if none of its parts has it', () => {
     expect(missingFrom(other, items).toSorted()).toEqual(expected);
     expect(missingFrom([...other], [...items]).toSorted()).toEqual(expected);
   });
-  fc.assert(property, { ...RUNS, numRuns: 500 });
+  await fc.assert(property, { ...RUNS, numRuns: 500 });
 });

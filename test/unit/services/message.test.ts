@@ -1,7 +1,7 @@
 import { createSocket } from 'node:dgram';
 import { Resolver } from 'node:dns/promises';
 import { once } from 'node:events';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { readDatagram, writeDatagram } from '../../../src/lib/net/datagram.ts';
 import { ipAdd, parseIp, toIp } from '../../../src/lib/net/ip.ts';
@@ -140,13 +140,13 @@ describe('DNS responses', () => {
     },
   );
 
-  test('echo the question section of any parsable query', () => {
+  test('echo the question section of any parsable query', async () => {
     const mutated = fc
       .tuple(fc.nat(40), fc.nat(255))
       .map(([at, byte]) =>
         query('web.b', 1, { ednsBytes: 512 }).fill(byte, Math.min(at, 33), Math.min(at, 33) + 1),
       );
-    fc.assert(
+    await fc.assert(
       fc.property(mutated, (asked) => {
         const { end = 0 } = readQuestion(asked) ?? {};
         expect(respond(asked, MANY).subarray(12, end)).toEqual(asked.subarray(12, end));
@@ -155,18 +155,18 @@ describe('DNS responses', () => {
   });
 });
 
-test('reverse names are those of RFC 1035 and RFC 3596', () => {
+test('reverse names are those of RFC 1035 and RFC 3596', async () => {
   expect(reverseAddress('2.1.2.10.in-addr.arpa')).toBe('10.2.1.2');
   expect(reverseAddress(`2.${'0.'.repeat(23)}2.0.0.0.0.0.d.f.ip6.arpa`)).toBe('fd00:2::2');
   expect(reverseAddress('300.1.2.10.in-addr.arpa')).toBeNull();
-  fc.assert(fc.property(ip, (address) => reverseAddress(reverseName(address)) === address));
+  await fc.assert(fc.property(ip, (address) => reverseAddress(reverseName(address)) === address));
 });
 
 describe('UDP datagrams', () => {
   const port = fc.integer({ min: 0, max: 0xffff });
 
-  test('are read as they were written', () => {
-    fc.assert(
+  test('are read as they were written', async () => {
+    await fc.assert(
       fc.property(
         ip,
         ip,

@@ -2,7 +2,7 @@
  * The rules for short names in docs/guides/dns.md, over generated hosts, projects and senders. The expected result is computed from
  * the generated containers alone; the actual one from what each host's agent would announce about them.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { ipAdd } from '../../../src/lib/net/ip.ts';
 import { ownedNamesOf } from '../../../src/services/catalog/local/owned-names.ts';
@@ -132,9 +132,9 @@ function simulate({ containers, onDocker0, allowsCrossProject }: World) {
 const sorted = (meaning: Meaning): readonly string[] | null =>
   meaning?.flatMap(addressesOf).toSorted() ?? null;
 
-test("a container's short-name query is resolved according to the table of rules", () => {
+test("a container's short-name query is resolved according to the table of rules", async () => {
   const seen = new Set<string>();
-  fc.assert(
+  await fc.assert(
     fc.property(world, (generated) => {
       const { scope, senders } = simulate(generated);
       for (const { client, generated: sender } of senders) {
@@ -148,8 +148,8 @@ test("a container's short-name query is resolved according to the table of rules
   expect([...seen].sort()).toEqual(['0 addresses', '1 addresses', '2 addresses', 'resolver']);
 });
 
-test('a DNS query from an unknown sender gets only addresses that every local container would get', () => {
-  fc.assert(
+test('a DNS query from an unknown sender gets only addresses that every local container would get', async () => {
+  await fc.assert(
     fc.property(world, (generated) => {
       const { scope, senders } = simulate(generated);
       const [first, ...others] = senders.map((sender) => expected(generated, sender.generated) ?? []);
@@ -163,8 +163,8 @@ test('a DNS query from an unknown sender gets only addresses that every local co
   );
 });
 
-test("a host process resolves a short name to one project's containers, preferring a local project", () => {
-  fc.assert(
+test("a host process resolves a short name to one project's containers, preferring a local project", async () => {
+  await fc.assert(
     fc.property(world, (generated) => {
       const { scope, senders } = simulate(generated);
       const got =

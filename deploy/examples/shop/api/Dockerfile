@@ -1,4 +1,4 @@
-FROM python:3.13
+FROM python:3.15
 RUN pip install --no-cache-dir flask gunicorn psycopg
 WORKDIR /app
 COPY app.py start.sh ./

@@ -45,6 +45,7 @@ export function socketOf(session: Session): Duplex {
   const input = new Writable({
     write: (chunk, _, done) => session.input.write(chunk, () => done()),
   }).on('close', () => session.input.end());
+  // @ts-expect-error Node documents this pair for its own streams too, but its types have it only for web streams.
   const stream = Duplex.from({ readable: session.output, writable: input });
   // As with a socket, the end of the output closes the stream. A request on a half-open one would never get a response.
   stream.allowHalfOpen = false;

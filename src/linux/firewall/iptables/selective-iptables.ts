@@ -87,7 +87,7 @@ export class SelectiveIptables {
   async #listNat(tool: string): Promise<string> {
     const seen = new Set(NAT_HOOKS);
     let listing = '';
-    for (let level = NAT_HOOKS; level.length > 0; ) {
+    for (let level = NAT_HOOKS; level.length > 0;) {
       const commands = transaction(
         'nat',
         level.map((chain) => `-S ${chain}`),

@@ -142,7 +142,7 @@ export class UnrepliedEnds implements Disposable {
 }
 
 function readEntries(datagram: Buffer, decoder: EntryDecoder, visit: Visitor): 'done' | 'more' {
-  for (let at = 0; at + HEADER_LENGTH <= datagram.length; ) {
+  for (let at = 0; at + HEADER_LENGTH <= datagram.length;) {
     const end = at + readU32.call(datagram, at);
     if (end < at + HEADER_LENGTH || end > datagram.length)
       throw malformed(OP, 'a message has a wrong length');

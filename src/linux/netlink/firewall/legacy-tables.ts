@@ -150,7 +150,7 @@ export class LegacyTables {
 }
 
 function clearCounters(entries: Buffer, { offsets, counters }: (typeof FAMILIES)[Family]): void {
-  for (let at = ENTRIES_HEADER_BYTES; at + counters + COUNTERS_BYTES <= entries.length; ) {
+  for (let at = ENTRIES_HEADER_BYTES; at + counters + COUNTERS_BYTES <= entries.length;) {
     entries.fill(0, at + counters, at + counters + COUNTERS_BYTES);
     const next = readU16.call(entries, at + offsets + 2);
     if (next === 0) return;

@@ -94,7 +94,7 @@ export class NftablesEvents {
    * million.
    */
   #read(datagram: Buffer): void {
-    for (let at = 0; at < datagram.length; ) {
+    for (let at = 0; at < datagram.length;) {
       const length = readU32.call(datagram, at);
       if (length < AT.attributes) throw new RangeError(`not an nftables event: ${length} bytes`);
       const type = readU16.call(datagram, at + AT.type);

@@ -83,7 +83,7 @@ function readPacket(message: Buffer): LoggedPacket | null {
   let bytes: Buffer | null = null;
   let inputIndex: number | null = null;
   let outputIndex: number | null = null;
-  for (let at = HEADER_LENGTH + NFGENMSG_BYTES; at < length; ) {
+  for (let at = HEADER_LENGTH + NFGENMSG_BYTES; at < length;) {
     const end = attributeEnd(message, at);
     const type = attributeType(message, at);
     const valueAt = at + ATTRIBUTE_HEADER_BYTES;

@@ -15,7 +15,7 @@ root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT
 say "Debian $release for arm64 in $directory"
 [ -n "$(debian_mirror)" ] || apt-get update -qq
-packages=$kernel,base-files,dash,coreutils,util-linux,mount,kmod,procps,busybox-static,libstdc++6
+packages=$kernel,base-files,dash,coreutils,util-linux,mount,kmod,procps,busybox-static,libstdc++6,libatomic1
 packages+=,iproute2,iputils-ping,nftables,iptables,netbase,ncurses-base
 mmdebstrap --quiet --variant=extract --architectures=arm64 --include="$packages" "$release" "$root" "$(debian_mirror)"
 

@@ -62,7 +62,7 @@ export async function tryTraffic(
 
   // An exchange takes several turns of the event loop, so the wait ends only after a period without any success.
   const passed = (): number => attempts.filter(({ hasPassed }) => hasPassed).length;
-  for (let before = -1; before < passed(); ) {
+  for (let before = -1; before < passed();) {
     before = passed();
     await happens(all, DROPPED_MS);
   }

@@ -1,5 +1,5 @@
 /** Hosts run both rounds of `init` against each other, in virtual time and with delays below the probe timeout. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { CONNECTIONS_PER_ADDRESS } from '../../../../raft/limits.ts';
 import { askNamedPeers } from '../../../../src/cluster/admission/founding.ts';
@@ -44,9 +44,12 @@ async function race(peers: readonly Ip[], pause: () => Promise<unknown>): Promis
 test.for([2, 3])('%i hosts that list each other create exactly one cluster', async (count) => {
   const peers = [low, middle, high].slice(0, count);
   await fc.assert(
-    fc.asyncProperty(fc.infiniteStream(fc.constantFrom(0, 1, 10, 100, 200, 450)), async (delays) => {
-      expect(await race(peers, () => pass(delays.next().value))).toBe(1);
-    }),
+    fc.property(
+      fc.iterator(fc.constantFrom(0, 1, 10, 100, 200, 450), { minLength: Number.POSITIVE_INFINITY }),
+      async (delays) => {
+        expect(await race(peers, () => pass(delays.next().value ?? expect.unreachable()))).toBe(1);
+      },
+    ),
     { numRuns: 500 },
   );
 });

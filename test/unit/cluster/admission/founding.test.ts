@@ -1,5 +1,5 @@
 /** When several hosts create clusters at once and name each other, exactly one host continues. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { foundingError } from '../../../../src/cluster/admission/founding.ts';
 import type { AnswerOf } from '../../../../src/cluster/rpc/rpc.ts';
@@ -40,9 +40,9 @@ describe('init, after checking its listed peers,', () => {
     expect(foundingError(b, at(a), answer('initialising', a, [toIp('10.0.0.1')]), 'initialising')).toBeNull();
   });
 
-  it('proceeds on exactly one of any two hosts', () => {
+  it('proceeds on exactly one of any two hosts', async () => {
     const ip = fc.bigInt(1n, 0xffff_fffen).map((value) => ipFromBigInt(4, value));
-    fc.assert(
+    await fc.assert(
       fc.property(ip, ip, fc.constantFrom('initialising', 'founding'), (x, y, round) => {
         fc.pre(x !== y);
         const refused = [

@@ -1,5 +1,5 @@
 /** The text of a join token, and how it is found in what users copy. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {
   certificateDigest,
@@ -50,8 +50,8 @@ describe('join token', () => {
       expect(findToken(saved)).toBeUndefined();
   });
 
-  it('parsing never throws on arbitrary input', () => {
-    fc.assert(
+  it('parsing never throws on arbitrary input', async () => {
+    await fc.assert(
       fc.property(fc.string(), (text) => {
         expect(parseToken(text)).toBeUndefined();
         expect(findToken(text)).toBeUndefined();

@@ -73,7 +73,9 @@ describe('certificates', () => {
       const ca = makeCa(clusterId, 1);
       const { certificate, spki, nodeId } = issued(ca, replica);
       const signingKey = await importKey(ca.caKey);
-      const publicKey = await webcrypto.subtle.importKey('spki', spki, ED25519, true, ['verify']);
+      const publicKey = await webcrypto.subtle.importKey('spki', Buffer.from(spki), ED25519, true, [
+        'verify',
+      ]);
       const other = await X509CertificateGenerator.create({
         serialNumber: replica.toString(16).padStart(16, '0'),
         subject: `CN=${nodeId}`,

@@ -53,7 +53,7 @@ describe('a feed', () => {
     const feed = new ListFeed(node(1), 'feed');
     const missing = new Set(Array.from({ length: 30 }, (_, n) => node(n + 1)));
     for (const host of missing) feed.set(host, offer(listOf(...names)));
-    for (let page = feed.page(FIRST); page !== null; ) {
+    for (let page = feed.page(FIRST); page !== null;) {
       expect(JSON.stringify(page).length).toBeLessThan(160_000);
       for (const update of page.updates) if (update.offer?.patch) missing.delete(update.nodeId);
       page = feed.page({ ...FIRST, run: page.run, since: page.revision, missing: [...missing] });

@@ -1,5 +1,5 @@
 /** The recovery plan for generated clusters: every host names the same command, and that command can work. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { type Step, stepText, stepTraits } from '../../../../src/api/problems/recovery-steps.ts';
 import { makeCa, succeedCa } from '../../../../src/cluster/certificates/certificate-authority.ts';
@@ -92,16 +92,16 @@ describe('after a rollback', () => {
     expect(stepAfter([])).toMatch(/^Run "tsflannel status" on b, which cannot be asked from here\./);
   });
 
-  test('rejoin is advised exactly if the others have a quorum', () => {
-    fc.assert(
+  test('rejoin is advised exactly if the others have a quorum', async () => {
+    await fc.assert(
       fc.property(site, (drawn) => {
         for (const { kind } of stepsOf(drawn)) expect(kind === 'rejoin').toBe(drawn.hasQuorum);
       }),
     );
   });
 
-  test('without a quorum, recover waits for every voter, and all hosts name the most recent intact voter', () => {
-    fc.assert(
+  test('without a quorum, recover waits for every voter, and all hosts name the most recent intact voter', async () => {
+    await fc.assert(
       fc.property(site, (drawn) => {
         const candidates = drawn.intact.filter(({ role }) => role === 'voter');
         fc.pre(!drawn.hasQuorum && candidates.length > 0);
@@ -120,8 +120,8 @@ describe('after a rollback', () => {
     );
   });
 
-  test('a bound learner is the last choice, and no learner is named without the warning', () => {
-    fc.assert(
+  test('a bound learner is the last choice, and no learner is named without the warning', async () => {
+    await fc.assert(
       fc.property(site, (drawn) => {
         for (const step of stepsOf(drawn)) {
           const text = stepText(step);
@@ -165,8 +165,8 @@ describe('after a rollback', () => {
     expect(text).toContain('hands it the cluster');
   });
 
-  test('a newer epoch with a quorum is joined, and a clone starts over', () => {
-    fc.assert(
+  test('a newer epoch with a quorum is joined, and a clone starts over', async () => {
+    await fc.assert(
       fc.property(site, (drawn) => {
         fc.pre(drawn.reports.length > 0);
         for (const { kind } of stepsOf(drawn, {
@@ -198,8 +198,8 @@ describe('after a divergence', () => {
     });
   const stepOf = (a: Side, b: Side): Step => recoveryPlan({ kind: 'diverged', sides: [a, b] });
 
-  test('both hosts name the same step, which can work and loses nothing if one choice does not', () => {
-    fc.assert(
+  test('both hosts name the same step, which can work and loses nothing if one choice does not', async () => {
+    await fc.assert(
       fc.property(side('a'), side('b'), (a, b) => {
         const step = stepOf(a, b);
         expect(stepOf(b, a)).toEqual(step);
@@ -216,8 +216,8 @@ describe('after a divergence', () => {
     );
   });
 
-  test('no first step keeps the state of a learner that is not obeyed', () => {
-    fc.assert(
+  test('no first step keeps the state of a learner that is not obeyed', async () => {
+    await fc.assert(
       fc.property(side('a'), side('b'), (a, b) => {
         expect(stepOf(a, { ...b, isLearner: true, isTrusted: false })).not.toMatchObject({
           kind: 'recover',

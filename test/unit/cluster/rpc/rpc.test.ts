@@ -1,6 +1,6 @@
 /** Requests and answers are read back as they were written, and malformed ones are refused. */
 
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import {
@@ -128,7 +128,7 @@ describe('the RPC codec', () => {
     for (const change of changes) expect(parseRpcAnswer(json({ ...valid, ...change }))).toBeUndefined();
   });
 
-  it('never throws on arbitrary input', () => {
+  it('never throws on arbitrary input', async () => {
     const valid = [...requests, ...answers].map((message) => JSON.parse(encodeRpc(message).toString()));
     const oneFieldChanged = fc
       .constantFrom(...valid)
@@ -138,7 +138,7 @@ describe('the RPC codec', () => {
           .map(([key, value]) => ({ ...message, [key]: value })),
       );
     const hostile = fc.oneof(bytesUpTo(256), fc.jsonValue().map(json), oneFieldChanged.map(json));
-    fc.assert(
+    await fc.assert(
       fc.property(hostile, (bytes) => {
         parseRpcRequest(bytes);
         parseRpcAnswer(bytes);

@@ -1,6 +1,6 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { appliedCommandsFile } from '../../../../src/cluster/replica/applied-commands-file.ts';
 import {
@@ -26,8 +26,8 @@ function historyAfter(start: Stamp, steps: readonly Stamp[]): readonly Stamp[] {
   });
 }
 
-test('every state of a history is an ancestor, and no state of a later fork is', () => {
-  fc.assert(
+test('every state of a history is an ancestor, and no state of a later fork is', async () => {
+  await fc.assert(
     fc.property(gaps, gaps, gaps, (shared, ours, theirs) => {
       const common = [FIRST, ...historyAfter(FIRST, shared)];
       const fork = common.at(-1) ?? FIRST;

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import {
   addTime,
@@ -20,9 +20,9 @@ it('cluster time advances with the monotonic clock in whole milliseconds', () =>
   ]);
 });
 
-it('cluster time never decreases, whatever timestamps arrive', () => {
+it('cluster time never decreases, whatever timestamps arrive', async () => {
   const steps = fc.array(fc.tuple(fc.double({ min: 0, max: 1e6, noNaN: true }), fc.nat({ max: 2_000_000 })));
-  fc.assert(
+  await fc.assert(
     fc.property(steps, (all) => {
       let anchor = { time: at(0), monotonicMs: 0 };
       let clock = 0;

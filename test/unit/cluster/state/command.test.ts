@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {
   type Command,
@@ -27,8 +27,8 @@ function changed(change: (json: Record<string, unknown>) => unknown, of = acquir
   );
 }
 
-it('every command decodes to what was encoded', () => {
-  fc.assert(
+it('every command decodes to what was encoded', async () => {
+  await fc.assert(
     fc.property(command, (one) => void expect(decodeCommand(encodeCommand(one))).toEqual(one)),
     { numRuns: 500 },
   );

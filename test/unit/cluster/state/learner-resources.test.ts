@@ -66,7 +66,7 @@ test('the space for names, until it is removed', () => {
   };
   replica.expect('names-set', announce(OTHER, other, 2));
 
-  for (let at = 2; sendAsLearner(replica, announce(LEARNER, own, at)); ) at++;
+  for (let at = 2; sendAsLearner(replica, announce(LEARNER, own, at));) at++;
   expect(replica.refused(announce(OTHER, other, 3))).toBe('too-many-names');
   expect(replica.state.names.get(node(OTHER))).toHaveLength(1);
 

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { authorize } from '../../../../src/cluster/state/permissions.ts';
 import { acquireCommand, joinCommand, node } from '../../../support/samples/cluster-state.ts';
@@ -21,8 +21,8 @@ const FOR_ITSELF = [
   'member-remove',
 ];
 
-it('a voter may propose any command, but not on behalf of another host', () => {
-  fc.assert(
+it('a voter may propose any command, but not on behalf of another host', async () => {
+  await fc.assert(
     fc.property(command, (one) => {
       const refusal = authorize(one, { nodeId: node(9), role: 'voter' });
       expect(refusal?.code).toBe(one.kind === 'set-config' && one.by !== undefined ? 'not-yours' : undefined);
@@ -30,9 +30,9 @@ it('a voter may propose any command, but not on behalf of another host', () => {
   );
 });
 
-it('a learner may propose commands only for itself', () => {
+it('a learner may propose commands only for itself', async () => {
   const sender = { nodeId: node(1), role: 'learner' } as const;
-  fc.assert(
+  await fc.assert(
     fc.property(command, (one) => {
       const own = FOR_ITSELF.includes(one.kind) && 'nodeId' in one && one.nodeId === sender.nodeId;
       const refusal = authorize(one, sender);

@@ -1,6 +1,6 @@
 /** The invariants of the state machine, checked after each of many random commands. */
 import { isDeepStrictEqual } from 'node:util';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it, vi } from 'vitest';
 import { findContradiction } from '../../../../src/cluster/state/ancestry-rules.ts';
 import {
@@ -204,9 +204,9 @@ function checkRepeat(state: ClusterState, cause: Command, first: CommandResult):
   mustEqual(again.state, state);
 }
 
-it('the state machine keeps its invariants for any command sequence, also after a snapshot restore', () => {
+it('the state machine keeps its invariants for any command sequence, also after a snapshot restore', async () => {
   const kinds = new Set<string>();
-  fc.assert(
+  await fc.assert(
     fc.property(run, fc.nat({ max: 60 }), ({ config, flannelHosts, steps }, cut) => {
       const replica = begin(config, flannelHosts);
       let restored: Replica | undefined;
@@ -302,7 +302,7 @@ it('the state machine restores only valid snapshots, and otherwise keeps its sta
   expect(replica.machine.state).toBeNull();
 });
 
-it('the state machine throws only UnknownCommandError, whatever the payload', () => {
+it('the state machine throws only UnknownCommandError, whatever the payload', async () => {
   const { machine } = begin();
   const damaged = command.chain((one) => {
     const text = new TextDecoder().decode(encodeCommand(one));
@@ -325,6 +325,6 @@ it('the state machine throws only UnknownCommandError, whatever the payload', ()
       expect(machine.state).toBe(before);
     }
   };
-  fc.assert(fc.property(fc.oneof(fc.uint8Array(), json, damaged), check), { numRuns: 2_000 });
+  await fc.assert(fc.property(fc.oneof(fc.uint8Array(), json, damaged), check), { numRuns: 2_000 });
   expect(() => decodeCommand(deep)).toThrow(UnknownCommandError);
 });

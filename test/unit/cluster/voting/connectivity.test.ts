@@ -1,5 +1,5 @@
 /** How many voters may fail, given their sessions. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { toReplicaId } from '../../../../raft/index.ts';
 import { disconnectedPairs, failureTolerance } from '../../../../src/cluster/voting/connectivity.ts';
@@ -39,10 +39,10 @@ test('only running voters are reported as disconnected from each other', () => {
   expect(disconnectedPairs(upTo(3), reports(3, ['13', '23']))).toEqual([]);
 });
 
-test('after any tolerated failures a connected majority remains', () => {
+test('after any tolerated failures a connected majority remains', async () => {
   const pair = fc.subarray(upTo(7), { minLength: 2, maxLength: 2 }).map((ends) => ends.join(''));
   const order = fc.shuffledSubarray(upTo(7), { minLength: 7 });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(pair, { maxLength: 3 }), order, (apart, failing) => {
       const left = failing.slice(tolerance(7, ...apart));
       const groups = left.reduce<number[][]>(

@@ -1,5 +1,5 @@
 /** Random desired states, from few enough values that they often collide, and random foreign routes beside them. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { DesiredState } from '../../../../src/linux/desired-state.ts';

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { type DesiredState, NOTHING_DESIRED } from '../../../../src/linux/desired-state.ts';
@@ -70,7 +70,7 @@ const scene = fc.record({ old: desiredState, wanted: desiredState, damage, forei
 describe('one reconciliation', () => {
   test('reaches any desired state from any kernel state, is idempotent, and touches nothing foreign', async () => {
     await fc.assert(
-      fc.asyncProperty(scene, async ({ old, wanted, damage: harm, foreign }) => {
+      fc.property(scene, async ({ old, wanted, damage: harm, foreign }) => {
         const kernel = await damaged(old, harm, foreign);
         const before = foreignPart(kernel);
         await pass(wanted, kernel);
@@ -83,13 +83,13 @@ describe('one reconciliation', () => {
 
   test('gives the same result in any input order', async () => {
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         scene,
-        fc.infiniteStream(fc.nat()),
+        fc.iterator(fc.nat(), { minLength: Number.POSITIVE_INFINITY }),
         async ({ old, wanted, damage: harm, foreign }, random) => {
           const shuffle = <T>(entries: readonly T[]): readonly T[] =>
             entries
-              .map((entry) => ({ entry, at: random.next().value }))
+              .map((entry) => ({ entry, at: random.next().value ?? expect.unreachable() }))
               .sort((a, b) => a.at - b.at)
               .map(({ entry }) => entry);
           const one = await damaged(old, harm, foreign);
@@ -116,7 +116,7 @@ describe('one reconciliation', () => {
 
   test('never leaves a destination without a route that has one before and after', async () => {
     await fc.assert(
-      fc.asyncProperty(desiredState, desiredState, foreignRoutes, async (old, wanted, foreign) => {
+      fc.property(desiredState, desiredState, foreignRoutes, async (old, wanted, foreign) => {
         const kernel = await damaged(old, NO_DAMAGE, foreign);
         const steps = await opsTo(wanted, kernel);
         // A device that must be recreated takes its routes with it for a moment.
@@ -133,7 +133,7 @@ describe('one reconciliation', () => {
 
   test("removes exactly tsflannel's objects when the desired state is empty", async () => {
     await fc.assert(
-      fc.asyncProperty(desiredState, foreignRoutes, async (old, foreign) => {
+      fc.property(desiredState, foreignRoutes, async (old, foreign) => {
         const kernel = await damaged(NOTHING_DESIRED, NO_DAMAGE, foreign);
         const before = asSets(kernel);
         await pass(old, kernel);

@@ -46,7 +46,7 @@ class Peer {
 
   /** Lets seconds pass with a probe every tenth of a second on each path. */
   pass(seconds: number, answering: readonly PathKind[]): PathSelection {
-    for (const endMs = this.nowMs + seconds * 1000; this.nowMs < endMs; ) {
+    for (const endMs = this.nowMs + seconds * 1000; this.nowMs < endMs;) {
       this.nowMs += 100;
       for (const { kind, evidence } of this.paths) {
         if (answering.includes(kind)) evidence.answered(this.nowMs - 1, this.nowMs);

@@ -49,7 +49,7 @@ class Host {
   run(seconds: number, network: Network, loss = 0): number {
     let sent = 0;
     this.used.clear();
-    for (const endMs = this.#nowMs + 1_000 * seconds; this.#nowMs < endMs; ) {
+    for (const endMs = this.#nowMs + 1_000 * seconds; this.#nowMs < endMs;) {
       const { probes, wakeAtMs } = this.table.step(this.#nowMs);
       const arriving = probes.filter(() => !this.#random.chance(loss) && !this.#random.chance(loss));
       this.#nowMs = probes.length > 0 ? this.#nowMs + 1 : wakeAtMs;

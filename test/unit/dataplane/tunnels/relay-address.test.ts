@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import type { Lease } from '../../../../src/cluster/state/leases/lease.ts';
 import { RELAY_PORTS, relayAddresses, usesRelays } from '../../../../src/dataplane/tunnels/relay-address.ts';
@@ -25,13 +25,13 @@ test('an endpoint names the relay by its base address and the target by its port
   expect(relayAddresses(seenFrom(host(3), [])).port(host(3))).toBe(17_667);
 });
 
-test("all hosts compute the same ports, which are unique and never WireGuard's own", () => {
+test("all hosts compute the same ports, which are unique and never WireGuard's own", async () => {
   const network = networkConfig({ Type: 'wireguard', ListenPort: RELAY_PORTS.first + 1 });
   // Subnets that are 16,384 apart want the same port.
   const subnet = fc
     .tuple(fc.constantFrom(0, 64, 128, 63, 127), fc.constantFrom(0, 1, 2, 255))
     .map(([second, third]) => toCidr(`10.${second}.${third}.0/24`));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uniqueArray(subnet, { minLength: 1 }), (subnets) => {
       const leases = subnets.map((one) => ({ ...host(1), subnet: one }));
       const [first = [], ...others] = leases.map((own) => {

@@ -1,6 +1,6 @@
 /** `redact` removes keys and secrets from a bundle, in every form in which they may appear. */
 import { generateKeyPairSync } from 'node:crypto';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import {
   formatCredentials,
@@ -50,7 +50,7 @@ test('redaction removes every line of a known key, wherever it appears', () => {
   expect(redact(`and of a CA ${body}`, [pem])).toBe(`and of a CA ${REDACTED}`);
 });
 
-test('redaction leaves all other text unchanged', () => {
+test('redaction leaves all other text unchanged', async () => {
   const words = fc.stringMatching(/^[a-z0-9 .:/-]{0,60}$/).filter((text) => !/(secret|key|pass)/.test(text));
-  fc.assert(fc.property(words, (text) => redact(text, [pem]) === text));
+  await fc.assert(fc.property(words, (text) => redact(text, [pem]) === text));
 });

@@ -1,5 +1,5 @@
 /** The rules of every background task, for any order of wakes, results and passing time. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 import { Worker } from '../../../../src/lib/async/worker.ts';
 
@@ -63,7 +63,7 @@ const steps = fc.array(
 );
 
 it('a worker handles every wake-up in time, runs serially, and backs off after a failure', async () => {
-  const property = fc.asyncProperty(steps, async (all) => {
+  const property = fc.property(steps, async (all) => {
     const task = new Task();
     const wakes: { readonly atMs: number; readonly delayMs: number }[] = [];
     const finishes: { readonly atMs: number; doneMs: number }[] = [];

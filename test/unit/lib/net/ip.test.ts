@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import {
   cidrContains,
@@ -36,8 +36,8 @@ function masked(address: Ip, length: number): Ip {
 }
 
 describe('an IP address', () => {
-  test('round-trips through bytes, a big integer and text', () => {
-    fc.assert(
+  test('round-trips through bytes, a big integer and text', async () => {
+    await fc.assert(
       fc.property(ip, (address) => {
         const family: Family = ipFamily(address);
         expect(ipFromBytes(ipToBytes(address))).toBe(address);
@@ -48,10 +48,10 @@ describe('an IP address', () => {
     );
   });
 
-  test('is formatted per RFC 5952 for IPv6, whatever the input form', () => {
+  test('is formatted per RFC 5952 for IPv6, whatever the input form', async () => {
     const group = fc.oneof(fc.constant(0), fc.nat({ max: 0xffff }));
     const groups = fc.array(group, { minLength: 8, maxLength: 8 });
-    fc.assert(
+    await fc.assert(
       fc.property(groups, fc.boolean(), fc.nat({ max: 4 }), (parts, upper, digits) => {
         const long = parts.map((part) => part.toString(16).padStart(digits, '0')).join(':');
         const text = upper ? long.toUpperCase() : long;
@@ -67,8 +67,8 @@ describe('an IP address', () => {
     expect(ipToBigInt(toIp('200.1.2.255'))).toBe(0xc80102ffn);
   });
 
-  test('is masked like a big integer at every prefix length', () => {
-    fc.assert(
+  test('is masked like a big integer at every prefix length', async () => {
+    await fc.assert(
       fc.property(ip, fc.nat({ max: 128 }), (address, any) => {
         const length = any % (ipBits(ipFamily(address)) + 1);
         expect(maskIp(address, length)).toBe(masked(address, length));
@@ -93,8 +93,8 @@ describe('an IP address', () => {
 });
 
 describe('a network', () => {
-  test('holds exactly the addresses with its prefix', () => {
-    fc.assert(
+  test('holds exactly the addresses with its prefix', async () => {
+    await fc.assert(
       fc.property(ipv4, ipv4, fc.nat({ max: 32 }), (a, b, length) => {
         const network = cidrOf(a, length);
         expect(cidrContains(network, a)).toBe(true);
@@ -104,8 +104,8 @@ describe('a network', () => {
     );
   });
 
-  test('contains exactly the addresses with its prefix in IPv6, up to its last address', () => {
-    fc.assert(
+  test('contains exactly the addresses with its prefix in IPv6, up to its last address', async () => {
+    await fc.assert(
       fc.property(ipv6, ipv6, fc.nat({ max: 128 }), (a, b, length) => {
         const network = cidrOf(a, length);
         expect(cidrContains(network, b)).toBe(masked(a, length) === masked(b, length));
@@ -125,8 +125,8 @@ describe('a network', () => {
   });
 });
 
-test('sortedByIp gives the order of compareIp', () => {
-  fc.assert(
+test('sortedByIp gives the order of compareIp', async () => {
+  await fc.assert(
     fc.property(fc.array(ip), (ips) => {
       expect(sortedByIp(ips, (each) => each)).toEqual(ips.toSorted(compareIp));
     }),

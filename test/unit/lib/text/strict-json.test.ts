@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {
   accepts,
@@ -122,8 +122,8 @@ describe('a lenient JSON shape check', () => {
 });
 
 describe('canonical JSON encoding', () => {
-  it('depends only on the value, and round-trips', () => {
-    fc.assert(
+  it('depends only on the value, and round-trips', async () => {
+    await fc.assert(
       fc.property(fc.dictionary(fc.string(), fc.jsonValue({ maxDepth: 3 })), (value) => {
         const shuffled = Object.fromEntries(Object.entries(value).reverse());
         expect(canonicalJson(shuffled)).toBe(canonicalJson(value));
@@ -144,8 +144,8 @@ describe('canonical JSON encoding', () => {
 describe('canonical JSON written in pieces', () => {
   const values = fc.jsonValue({ maxDepth: 4 }).map((value) => JSON.parse(JSON.stringify(value)));
 
-  it('concatenates to the same text at any split depth', () => {
-    fc.assert(
+  it('concatenates to the same text at any split depth', async () => {
+    await fc.assert(
       fc.property(values, fc.nat(5), (value, depth) => {
         expect([...canonicalJsonPieces(value, depth)].join('')).toBe(canonicalJson(value));
       }),

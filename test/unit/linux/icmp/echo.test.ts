@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import type { Family } from '../../../../src/lib/net/ip.ts';
 import { decodeReply, encodeRequest, shortestEcho } from '../../../../src/linux/icmp/echo.ts';
@@ -44,10 +44,10 @@ describe.each(FAMILIES)('ICMP echo over IPv%i', (family) => {
     }
   });
 
-  test('a reply is decoded with all 16 bytes of its nonce, and rejected if it ends before them', () => {
+  test('a reply is decoded with all 16 bytes of its nonce, and rejected if it ends before them', async () => {
     const anyNonce = fc.uint8Array({ minLength: 16, maxLength: 16 }).map((bytes) => Buffer.from(bytes));
     const padding = 8;
-    fc.assert(
+    await fc.assert(
       fc.property(anyNonce, fc.nat(10), (sent, options) => {
         const echo = { identifier: 1, sequence: 2, nonce: sent, length: shortestEcho(family) + padding };
         const whole = answerTo(family, encodeRequest(family, echo), options);

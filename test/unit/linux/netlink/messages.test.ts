@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
@@ -149,7 +149,7 @@ describe('unexpected netlink input', () => {
     ['neighbour', decodeNeighbour, NEIGHBOUR_BYTES, { kind: 'neighbour-set', neighbour }],
   ] as const)(
     'a damaged %s is decoded or rejected, and never read past its end',
-    (_, decode, headerBytes, op) => {
+    async (_, decode, headerBytes, op) => {
       const whole = payloadOf(op);
       // The first byte is the address family: with another one, a message is ignored unread.
       const changes = fc.array(fc.tuple(fc.integer({ min: 1, max: whole.length - 1 }), fc.nat(255)), {
@@ -157,7 +157,7 @@ describe('unexpected netlink input', () => {
       });
       const length = fc.oneof(fc.constant(whole.length), fc.nat(whole.length));
       const seen = new Set<boolean>();
-      fc.assert(
+      await fc.assert(
         fc.property(changes, length, (changed, end) => {
           const damaged = Buffer.from(whole);
           for (const [at, value] of changed) damaged[at] = value;
@@ -249,8 +249,8 @@ describe('a netlink error message', () => {
   });
 });
 
-test('a batch of netlink messages is decoded message by message', () => {
-  fc.assert(
+test('a batch of netlink messages is decoded message by message', async () => {
+  await fc.assert(
     fc.property(fc.array(bytesUpTo(600), { maxLength: 60 }), (payloads) => {
       const writer = new MessageWriter();
       for (const [seq, payload] of payloads.entries()) {

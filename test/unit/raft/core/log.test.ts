@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { entryBytes, follows, RaftLog } from '../../../../raft/core/log.ts';
 import { type Entry, type Snapshot, toLogIndex, ZERO_ENTRY } from '../../../../raft/core/types.ts';
@@ -153,8 +153,8 @@ describe('lastAtMost', () => {
     });
   });
 
-  test('finds the common log prefix in a few rounds, and never goes below it', () => {
-    fc.assert(
+  test('finds the common log prefix in a few rounds, and never goes below it', async () => {
+    await fc.assert(
       fc.property(ascending, ascending, ascending, (common, left, right) => {
         const base = common.at(-1) ?? 1;
         // One log continues in even terms, the other in odd ones, so no later entry is equal.

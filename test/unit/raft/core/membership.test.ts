@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import {
   EMPTY_CONFIGURATION,
@@ -53,9 +53,9 @@ describe('planChange', () => {
     expect(plan).toMatchObject({ kind: 'invalid', reason: expect.stringContaining(reason) });
   });
 
-  test('ends, through at most one joint configuration, exactly at the target', () => {
+  test('ends, through at most one joint configuration, exactly at the target', async () => {
     const some = fc.uniqueArray(fc.integer({ min: 1, max: 8 }), { maxLength: 6 });
-    fc.assert(
+    await fc.assert(
       fc.property(some, some, some, some, (voters, learners, nextVoters, nextLearners) => {
         fc.pre(voters.length > 0 && nextVoters.length > 0);
         const only = (list: number[], without: number[]): number[] =>

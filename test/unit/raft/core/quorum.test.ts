@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { quorumReached, voteResult } from '../../../../raft/core/quorum.ts';
 import type { Configuration, ReplicaId } from '../../../../raft/core/types.ts';
@@ -20,8 +20,8 @@ const perMember = <T>(value: fc.Arbitrary<T>): fc.Arbitrary<readonly T[]> =>
   fc.array(value, { minLength: 10, maxLength: 10 });
 
 describe('quorumReached', () => {
-  test('returns the highest value that a quorum has reached', () => {
-    fc.assert(
+  test('returns the highest value that a quorum has reached', async () => {
+    await fc.assert(
       fc.property(anyConfiguration, perMember(fc.nat(20)), (c, values) => {
         const valueAt = (member: ReplicaId): number => values[member] ?? 0;
         const reached = (value: number): Set<ReplicaId> =>
@@ -60,9 +60,9 @@ describe('quorumReached', () => {
 });
 
 describe('voteResult', () => {
-  test('agrees with an enumeration of all possible remaining votes', () => {
+  test('agrees with an enumeration of all possible remaining votes', async () => {
     const answer = fc.constantFrom(true, false, undefined);
-    fc.assert(
+    await fc.assert(
       fc.property(anyConfiguration, perMember(answer), (c, answers) => {
         const all = [...c.voters, ...c.outgoing];
         const yes = new Set(all.filter((member) => answers[member] === true));

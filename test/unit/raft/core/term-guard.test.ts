@@ -1,5 +1,5 @@
 /** How a replica that does not vote can raise the term of others. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { toLogIndex } from '../../../../raft/core/types.ts';
 import { configuration, diskOf } from './network.ts';
@@ -55,14 +55,14 @@ test('a replica that has missed a promotion and many elections follows the new l
   expect(joining.core.status).toMatchObject({ leader: LEARNER, term: 2 ** 40 });
 });
 
-test('whatever a learner requests of a replica without a leader, the term grows by about one a millisecond at most', () => {
+test('whatever a learner requests of a replica without a leader, the term grows by about one a millisecond at most', async () => {
   const step = fc.oneof(
     fc.maxSafeNat(),
     fc.integer({ min: 0, max: 2 ** 33 }),
     fc.constant(Number.MAX_SAFE_INTEGER),
   );
   const request = fc.record({ step, isVote: fc.boolean(), pauseMs: fc.nat(5_000) });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(request, { minLength: 5 }), (requests) => {
       const voter = new Solo(diskOf([1], withLearner));
       for (const { step, isVote, pauseMs } of requests) {

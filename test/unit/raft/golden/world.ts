@@ -169,7 +169,7 @@ export class World {
   }
 
   #drain(replica: Replica, core: RaftCore): void {
-    for (let quiet = false; !quiet; ) {
+    for (let quiet = false; !quiet;) {
       core.assertInvariants();
       const effects = core.takeEffects();
       core.assertInvariants();

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { Membership } from '../../../../raft/core/membership.ts';
 import type { ReplicaId } from '../../../../raft/core/types.ts';
@@ -163,8 +163,8 @@ describe('autopilot with random input', () => {
       };
     });
 
-  it('keeps its invariants at every step, and converges', () => {
-    fc.assert(
+  it('keeps its invariants at every step, and converges', async () => {
+    await fc.assert(
       fc.property(cases, (start) => {
         let now: Case = start;
         for (let round = 0; ; round++) {

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { Persist } from '../../../../raft/core/effects.ts';
 import { type Entry, toLogIndex, toReplicaId, toTerm } from '../../../../raft/core/types.ts';
@@ -49,8 +49,8 @@ const batches = fc
   });
 
 describe('group commit', () => {
-  it('leaves the same disk state as writing the batches one by one', () => {
-    fc.assert(
+  it('leaves the same disk state as writing the batches one by one', async () => {
+    await fc.assert(
       fc.property(batches, (waiting) => {
         const [together, apart] = [disk(), disk()];
         const { batch, members } = takeGroup(waiting);

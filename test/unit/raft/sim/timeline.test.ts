@@ -1,9 +1,9 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { Timeline } from '../../../../raft/sim/timeline.ts';
 
-it('the timeline runs events in time order, and simultaneous events in scheduling order', () => {
-  fc.assert(
+it('the timeline runs events in time order, and simultaneous events in scheduling order', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.nat({ max: 20 })), (times) => {
       const timeline = new Timeline();
       const ran: { time: number; order: number; now: number }[] = [];

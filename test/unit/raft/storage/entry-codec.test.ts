@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { MAX_COMMAND_BYTES, MAX_CONFIGURATION_REPLICAS } from '../../../../raft/limits.ts';
 import { ByteReader, ByteWriter, DecodeError } from '../../../../raft/storage/bytes.ts';
@@ -29,8 +29,8 @@ function tryDecode<T>(bytes: Uint8Array, decode: (from: ByteReader) => T): T | n
 }
 
 describe('encoded log entries', () => {
-  it('decode to the original entries', () => {
-    fc.assert(
+  it('decode to the original entries', async () => {
+    await fc.assert(
       fc.property(entry, (value) => {
         const bytes = written((to) => encodeEntry(to, value));
         expect(bytes.length).toBe(encodedEntryBytes(value));
@@ -55,8 +55,8 @@ describe('encoded log entries', () => {
     expect(decoded).toEqual(value);
   });
 
-  it('are rejected if truncated at any byte', () => {
-    fc.assert(
+  it('are rejected if truncated at any byte', async () => {
+    await fc.assert(
       fc.property(entry, fc.nat(), (value, at) => {
         const bytes = written((to) => encodeEntry(to, value));
         expect(tryDecode(bytes.subarray(0, at % bytes.length), decodeEntry)).toBeNull();
@@ -64,9 +64,9 @@ describe('encoded log entries', () => {
     );
   });
 
-  it('with a changed byte are rejected, or decode to what encodes to the same bytes', () => {
+  it('with a changed byte are rejected, or decode to what encodes to the same bytes', async () => {
     const seen = new Set<boolean>();
-    fc.assert(
+    await fc.assert(
       fc.property(entry, fc.nat(), fc.nat(255), (original, at, byte) => {
         const bytes = written((to) => encodeEntry(to, original));
         bytes[at % bytes.length] = byte;
@@ -107,8 +107,8 @@ describe('encoded log entries', () => {
 });
 
 describe('encoded configurations', () => {
-  it('decode to the original configurations', () => {
-    fc.assert(
+  it('decode to the original configurations', async () => {
+    await fc.assert(
       fc.property(configuration, (value) => {
         const bytes = written((to) => encodeConfiguration(to, value));
         expect(decodeConfiguration(new ByteReader(bytes))).toEqual(value);

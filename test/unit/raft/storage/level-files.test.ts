@@ -1,7 +1,7 @@
 import { mkdtemp, readdir, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Level } from 'level';
 import { describe, expect, it } from 'vitest';
 import { crc32c, isTableIntact, liveTables } from '../../../../raft/storage/level-integrity.ts';
@@ -64,9 +64,9 @@ describe('the LevelDB table check', () => {
     }
   });
 
-  it('rejects random data', () => {
+  it('rejects random data', async () => {
     const magic = Buffer.from('57fb808b247547db', 'hex');
-    fc.assert(
+    await fc.assert(
       fc.property(bytesUpTo(300), (bytes) => {
         expect(isTableIntact(Buffer.from(bytes))).toBe(false);
         expect(isTableIntact(Buffer.concat([bytes, magic]))).toBe(false);

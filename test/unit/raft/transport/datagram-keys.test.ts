@@ -1,5 +1,5 @@
 import { createHmac } from 'node:crypto';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import { MAX_DATAGRAM_BYTES } from '../../../../raft/limits.ts';
@@ -41,9 +41,9 @@ function seal(keys: DatagramKeys, text: string | Uint8Array): Buffer {
 }
 
 describe('datagram keys', () => {
-  it('encrypt and decrypt any plaintext in both directions', () => {
+  it('encrypt and decrypt any plaintext in both directions', async () => {
     const { lower, higher } = pair();
-    fc.assert(
+    await fc.assert(
       fc.property(bytesUpTo(MAX_SEALED_BYTES), fc.boolean(), (plaintext, upwards) => {
         const [from, to] = upwards ? [lower, higher] : [higher, lower];
         const frame = seal(from, plaintext);

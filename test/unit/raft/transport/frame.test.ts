@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { toReplicaId, toTerm } from '../../../../raft/core/types.ts';
 import { DecodeError } from '../../../../raft/storage/bytes.ts';
@@ -18,11 +18,11 @@ import { bytesUpTo } from '../../../support/samples/random-bytes.ts';
 const types = Object.values(FRAME);
 
 describe('frame reader', () => {
-  it('returns the same frames however the byte stream is split', () => {
+  it('returns the same frames however the byte stream is split', async () => {
     const frames = fc.array(fc.tuple(fc.constantFrom(...types), bytesUpTo(200)), {
       maxLength: 8,
     });
-    fc.assert(
+    await fc.assert(
       fc.property(frames, fc.array(fc.integer({ min: 1, max: 90 }), { minLength: 1 }), (sent, sizes) => {
         let rest = Buffer.concat(
           sent.flatMap(([type, body]) => [encodeFrameHeader(type, body.length), Buffer.from(body)]),
@@ -106,8 +106,8 @@ describe('the first frame of either side', () => {
     }
   }
 
-  it('decodes to what was encoded, and throws only DecodeError when corrupt', () => {
-    fc.assert(
+  it('decodes to what was encoded, and throws only DecodeError when corrupt', async () => {
+    await fc.assert(
       fc.property(hello, refusal, damage, (greeting, no, how) => {
         expect(decodeHello(encodeHello(greeting))).toEqual(greeting);
         expect(decodeRefusal(encodeRefusal(no))).toEqual(no);

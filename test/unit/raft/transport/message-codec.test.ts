@@ -1,5 +1,5 @@
 import { deepStrictEqual } from 'node:assert';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { toLogIndex, toReplicaId, toTerm } from '../../../../raft/core/types.ts';
 import { SNAPSHOT_CHUNK_BYTES, SNAPSHOT_FORMAT_BYTES_MAX } from '../../../../raft/limits.ts';
@@ -11,8 +11,8 @@ import { message } from '../../../support/raft/message-arbitraries.ts';
 import { bytesUpTo } from '../../../support/samples/random-bytes.ts';
 
 describe('message codec', () => {
-  it('decodes what it encoded', () => {
-    fc.assert(
+  it('decodes what it encoded', async () => {
+    await fc.assert(
       fc.property(message, (value) => {
         expect(decodeMessage(encodeMessage(value))).toEqual(value);
       }),
@@ -20,8 +20,8 @@ describe('message codec', () => {
     );
   });
 
-  it('rejects every truncated or extended message', () => {
-    fc.assert(
+  it('rejects every truncated or extended message', async () => {
+    await fc.assert(
       fc.property(message, fc.nat(), (value, cut) => {
         const bytes = encodeMessage(value);
         expect(() => decodeMessage(bytes.subarray(0, cut % bytes.length))).toThrow(DecodeError);
@@ -30,8 +30,8 @@ describe('message codec', () => {
     );
   });
 
-  it('returns a well-formed message or throws DecodeError for corrupt bytes', () => {
-    fc.assert(
+  it('returns a well-formed message or throws DecodeError for corrupt bytes', async () => {
+    await fc.assert(
       fc.property(message, fc.nat(), fc.integer({ min: 1, max: 255 }), (value, at, flip) => {
         const bytes = Buffer.from(encodeMessage(value));
         const offset = at % bytes.length;
@@ -42,8 +42,8 @@ describe('message codec', () => {
     );
   });
 
-  it('returns a well-formed message or throws DecodeError for random bytes', () => {
-    fc.assert(
+  it('returns a well-formed message or throws DecodeError for random bytes', async () => {
+    await fc.assert(
       fc.property(bytesUpTo(400), fc.integer({ min: 0, max: 13 }), (bytes, kind) => {
         expectWellFormedOrRefused(bytes);
         expectWellFormedOrRefused(Buffer.concat([Buffer.of(1, kind), bytes]));
@@ -88,8 +88,8 @@ describe('a snapshot chunk', () => {
   const dataAt = bytesOf().length - value.data.length;
   const at = { size: dataAt - 56, offset: dataAt - 16, length: dataAt - 8, data: dataAt };
 
-  it('is rejected if a bit of its data has changed', () => {
-    fc.assert(
+  it('is rejected if a bit of its data has changed', async () => {
+    await fc.assert(
       fc.property(fc.nat({ max: 99 }), fc.integer({ min: 1, max: 255 }), (offset, flip) => {
         const bytes = bytesOf();
         bytes[at.data + offset] = (bytes[at.data + offset] ?? 0) ^ flip;

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { DecodeError } from '../../../../raft/storage/bytes.ts';
 import { MAX_SEALED_BYTES } from '../../../../raft/transport/datagram-keys.ts';
@@ -23,16 +23,16 @@ const packet = fc.record({
 });
 
 describe('packet codec', () => {
-  it('decodes what it encoded', () => {
-    fc.assert(
+  it('decodes what it encoded', async () => {
+    await fc.assert(
       fc.property(packet, (value) => {
         expect(decodePacket(encodePacket(value))).toEqual(value);
       }),
     );
   });
 
-  it('decodes corrupt bytes faithfully or throws DecodeError', () => {
-    fc.assert(
+  it('decodes corrupt bytes faithfully or throws DecodeError', async () => {
+    await fc.assert(
       fc.property(packet, fc.nat(), fc.integer({ min: 1, max: 255 }), fc.nat(), (value, at, flip, cut) => {
         const whole = Buffer.from(encodePacket(value));
         whole[at % whole.length] = (whole[at % whole.length] ?? 0) ^ flip;
@@ -62,8 +62,8 @@ describe('packet codec', () => {
     expect(takePacket([new Uint8Array(Math.floor(half)), new Uint8Array(Math.ceil(half) + 1)])).toBe(1);
   });
 
-  it('packs each message once, in order, and never exceeds the datagram size', () => {
-    fc.assert(
+  it('packs each message once, in order, and never exceeds the datagram size', async () => {
+    await fc.assert(
       fc.property(messages, (queue) => {
         let rest = queue;
         while (rest.length > 0) {

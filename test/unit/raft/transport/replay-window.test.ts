@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { REPLAY_WINDOW_BITS } from '../../../../raft/limits.ts';
 import { ReplayWindow } from '../../../../raft/transport/replay-window.ts';
@@ -27,8 +27,8 @@ const steps = fc.array(
 );
 
 describe('replay window', () => {
-  it('accepts the same counters as a reference set with unlimited memory', () => {
-    fc.assert(
+  it('accepts the same counters as a reference set with unlimited memory', async () => {
+    await fc.assert(
       fc.property(steps, fc.integer({ min: 0, max: 2 ** 40 }), (list, start) => {
         const window = new ReplayWindow();
         const model = new Model();

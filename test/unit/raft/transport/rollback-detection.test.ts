@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { toReplicaId, toTerm } from '../../../../raft/core/types.ts';
 import { SEEN_MS } from '../../../../raft/limits.ts';
@@ -17,11 +17,11 @@ function at(writeSequence: number, term: number): DiskPosition {
 }
 
 describe("the record of peers' disk positions", () => {
-  it('keeps the highest value of both fields, in any order of arrival', () => {
+  it('keeps the highest value of both fields, in any order of arrival', async () => {
     const positions = fc.array(fc.record({ writeSequence: fc.nat(20), term: fc.nat(20).map(toTerm) }), {
       minLength: 1,
     });
-    fc.assert(
+    await fc.assert(
       fc.property(positions, (list) => {
         const seenPositions = new SeenPositions();
         for (const position of list) seenPositions.observe(one, position);

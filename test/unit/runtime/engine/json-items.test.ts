@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { type JsonItem, jsonItems } from '../../../../src/runtime/engine/json-items.ts';
 
@@ -11,7 +11,7 @@ async function split(text: string, chunkBytes: number, itemBytesMax = 1 << 20): 
 
 test('the streaming JSON parser finds the items of any array, at any chunk boundaries', async () => {
   await fc.assert(
-    fc.asyncProperty(fc.array(fc.jsonValue()), fc.integer({ min: 1, max: 40 }), async (values, size) => {
+    fc.property(fc.array(fc.jsonValue()), fc.integer({ min: 1, max: 40 }), async (values, size) => {
       const items = await split(`${JSON.stringify(values, null, size % 2)}\n`, size);
       expect(JSON.stringify(items.map(({ text }) => JSON.parse(text)))).toBe(JSON.stringify(values));
     }),

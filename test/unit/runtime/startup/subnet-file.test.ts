@@ -1,6 +1,6 @@
 import { readFile, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it, onTestFinished } from 'vitest';
 import { type NetworkConfig, parseNetworkConfig } from '../../../../src/config/network-config.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
@@ -73,8 +73,8 @@ it('subnet.env is used as a subnet hint only for the same network', () => {
   expect(previousSubnets(parseSubnetFile(''), V4.config)).toEqual([]);
 });
 
-it('parsing subnet.env never throws', () => {
-  fc.assert(fc.property(fc.string(), (text) => void parseSubnetFile(`FLANNEL_SUBNET=${text}`)));
+it('parsing subnet.env never throws', async () => {
+  await fc.assert(fc.property(fc.string(), (text) => void parseSubnetFile(`FLANNEL_SUBNET=${text}`)));
   expect(parseEnvFile('\0=\n==\nA=1=2').get('A')).toBe('1=2');
 });
 

@@ -178,7 +178,7 @@ describe('an event stream', () => {
       ['start', 'a'],
       ['health_status: healthy', 'b'],
     ]) {
-      const { value } = await events.next();
+      const { value = '' } = await events.next();
       expect(JSON.parse(value)).toMatchObject({ Action, Actor: { Attributes: { name } } });
     }
     stream.destroy();

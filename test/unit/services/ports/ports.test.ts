@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { commandVersion } from '../../../../src/cluster/state/command.ts';
 import {
@@ -53,7 +53,7 @@ describe('the arguments of the port commands', () => {
     expect(parseMapping(text)).toBeUndefined();
   });
 
-  test('subtracting ranges leaves each uncovered port once', () => {
+  test('subtracting ranges leaves each uncovered port once', async () => {
     const range = fc
       .tuple(fc.constantFrom('tcp', 'udp'), fc.nat(20), fc.nat(9))
       .map(([protocol, first, more]) => ({ protocol, first, last: first + more }));
@@ -61,7 +61,7 @@ describe('the arguments of the port commands', () => {
       const has = (each: typeof whole): boolean => rangesOverlap(each, singlePort(whole.protocol, number));
       expect(subtractRanges(whole, others).filter(has).length).toBe(Number(has(whole) && !others.some(has)));
     });
-    fc.assert(property, { numRuns: 2_000 });
+    await fc.assert(property, { numRuns: 2_000 });
   });
 });
 

@@ -141,7 +141,7 @@ export class Exchanges {
   async #alter(learner: Machine): Promise<void> {
     const site = this.#site;
     // An entry that a snapshot has replaced can no longer be altered.
-    for (let isAltered = false; !isAltered; ) {
+    for (let isAltered = false; !isAltered;) {
       const name = `altered${++this.#networks}`;
       await this.#command(`network create ${name} --policy enforce`);
       await passes('the network reaches all hosts', () => site.expectWhole());

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { sizeOf } from '../../../../../src/cluster/state/containers/digest.ts';
 import {
@@ -66,7 +66,7 @@ test("a host's own labels do not count against its room", () => {
   expect(roomFor(labels, node(7))).toBeLessThan(6_000);
 });
 
-test('changes lead from any list to any other, and hold only the containers that differ', () => {
+test('changes lead from any list to any other, and hold only the containers that differ', async () => {
   const entry = fc.record({ name: fc.constantFrom(...'abcdef'), address: fc.nat(2), label: fc.nat(2) });
   const lists = fc.uniqueArray(entry, { selector: ({ name }) => name }).map((entries) => {
     const groups = entries.map(({ name, address, label }) =>
@@ -78,7 +78,7 @@ test('changes lead from any list to any other, and hold only the containers that
     groups
       .flatMap(({ labels, containers }) => containers.map((each) => JSON.stringify([each, labels])))
       .sort();
-  fc.assert(
+  await fc.assert(
     fc.property(lists, lists, (before, after) => {
       const changes = labelChanges(before, after);
       expect(flat(applyLabelChanges(before, changes))).toEqual(flat(after));

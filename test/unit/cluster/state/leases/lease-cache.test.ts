@@ -1,6 +1,6 @@
 import { stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {
   LEASE_CACHE_FORMAT,
@@ -43,8 +43,8 @@ it('the lease cache stores draining subnets under a separate format version', ()
 });
 
 describe('the lease cache is ignored', () => {
-  it('if any one byte is changed', () => {
-    fc.assert(
+  it('if any one byte is changed', async () => {
+    await fc.assert(
       fc.property(fc.nat({ max: bytes.length - 2 }), fc.integer({ min: 1, max: 255 }), (at, flip) => {
         const damaged = Buffer.from(bytes);
         damaged[at] = (damaged[at] ?? 0) ^ flip;
@@ -62,8 +62,8 @@ describe('the lease cache is ignored', () => {
       decodeFile(LEASE_CACHE_FORMAT, Buffer.from(bytes.toString().replaceAll('10.5.2.0', '10.5.9.0'))),
     ).toBeUndefined();
   });
-  it('if it has any other invalid content', () => {
-    fc.assert(
+  it('if it has any other invalid content', async () => {
+    await fc.assert(
       fc.property(
         fc.uint8Array(),
         (other) => void expect(decodeFile(LEASE_CACHE_FORMAT, other)).toBeUndefined(),

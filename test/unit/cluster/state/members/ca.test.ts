@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it, test } from 'vitest';
 import { type Configuration, toReplicaId } from '../../../../../raft/core/types.ts';
 import { makeCa, succeedCa } from '../../../../../src/cluster/certificates/certificate-authority.ts';
@@ -29,9 +29,9 @@ describe('the CA', () => {
     expect(caDuty(ca, configuration(voters, outgoing))).toBe(duty);
   });
 
-  it('key ends up on exactly the voters after any sequence of changes', () => {
+  it('key ends up on exactly the voters after any sequence of changes', async () => {
     const changes = fc.array(fc.uniqueArray(fc.integer({ min: 1, max: 9 }), { minLength: 1 }));
-    fc.assert(
+    await fc.assert(
       fc.property(changes, (configurations) => {
         let holders = ids(1);
         let generation = 0;

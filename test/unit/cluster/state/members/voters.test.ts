@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { type Configuration, toReplicaId } from '../../../../../raft/core/types.ts';
 import type { Member } from '../../../../../src/cluster/state/members/member.ts';
@@ -219,7 +219,7 @@ describe('voter replacement', () => {
   });
 });
 
-it('the voter policy converges, and never promotes an ineligible host', () => {
+it('the voter policy converges, and never promotes an ineligible host', async () => {
   const flags = fc.record({
     named: fc.boolean(),
     wants: fc.constantFrom(null, null, true, false),
@@ -227,7 +227,7 @@ it('the voter policy converges, and never promotes an ineligible host', () => {
     voter: fc.boolean(),
     removed: fc.integer({ min: 0, max: 9 }).map((n) => n === 0),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(flags, { minLength: 1, maxLength: 12 }), fc.boolean(), (all, anyPeers) => {
       const ids = all.map((_, i) => i + 1);
       const pick = (test: (flag: (typeof all)[number]) => boolean) =>

@@ -1,6 +1,6 @@
 /** Named networks in the replicated state: ranges, the slots of hosts, and removal. */
 
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { LEASE_CACHE_FORMAT } from '../../../../../src/cluster/state/leases/lease-cache.ts';
 import { hostCapacity, sliceOf } from '../../../../../src/cluster/state/networks/named-network.ts';
@@ -81,9 +81,9 @@ describe('host slots in named networks', () => {
     expect([1, 2, 3, 4, 5].map((n) => replica.state.slots.get(node(n)))).toEqual([1, undefined, 3, 2, 4]);
   });
 
-  test("the subnets of different slots lie in the network's range and do not overlap", () => {
+  test("the subnets of different slots lie in the network's range and do not overlap", async () => {
     const slot = fc.integer({ min: 1, max: 300 });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.integer({ min: 12, max: 24 }), slot, slot, (length, a, b) => {
         const range = toCidr(`10.16.0.0/${length}`);
         const [first, second] = [sliceOf(range, a), sliceOf(range, b)];

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { iptablesBase } from '../../../../../src/dataplane/firewall/inspection/base-chains.ts';
 import {
@@ -59,7 +59,7 @@ test.each(['ACCEPT', 'ALLOWED'])(
   },
 );
 
-test('nested, overlapping and negated sources give the verdict of the whole chain', () => {
+test('nested, overlapping and negated sources give the verdict of the whole chain', async () => {
   const last = fc.nat(31);
   const sources = fc.oneof(
     fc.constant(''),
@@ -71,7 +71,7 @@ test('nested, overlapping and negated sources give the verdict of the whole chai
     .tuple(sources, fc.constantFrom('ACCEPT', 'DROP', 'ALLOWED'))
     .map((words) => words.join('-j '));
 
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(rule, { maxLength: 8 }), last, (list, at) => {
       const base = forward(list);
       const packet = { ...PACKET, src: toIp(`10.8.0.${at}`) };

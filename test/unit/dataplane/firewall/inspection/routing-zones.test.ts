@@ -1,5 +1,5 @@
 /** What source NAT opens between the LANs of a host on which tsflannel has turned forwarding on. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import {
   matchPacket,
@@ -130,7 +130,7 @@ test('a rule with too many exceptions opens nothing, and leaves plain rules open
   ).toEqual(['-o eth0']);
 });
 
-test('exactly the packets pass that a chain of returns and masquerades translates', () => {
+test('exactly the packets pass that a chain of returns and masquerades translates', async () => {
   const option = (...tests: string[]) =>
     fc.constantFrom('', '', ...tests, ...tests.map((each) => `! ${each}`));
   const rule = fc
@@ -148,7 +148,7 @@ test('exactly the packets pass that a chain of returns and masquerades translate
     port: fc.constantFrom(49, 80, 81),
   });
 
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(rule, { maxLength: 4 }), fc.array(packet, { minLength: 8 }), (rules, samples) => {
       const matches = opened(['-s 10.0.0.0/7 -j MINE', ...rules]);
       for (const sample of samples) {

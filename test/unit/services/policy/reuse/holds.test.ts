@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { newRun, ttlSecondsOf } from '../../../../../src/cluster/rpc/list-protocol.ts';
 import { type NodeId, toNodeId } from '../../../../../src/cluster/state/members/node-id.ts';
@@ -79,7 +79,7 @@ function siteWith(owner: string): Site {
   return site;
 }
 
-test('an address is closed to every host that may take it for another container, and opens to all in the end', () => {
+test('an address is closed to every host that may take it for another container, and opens to all in the end', async () => {
   const owner = fc.constantFrom('site', 'admin', 'db', null);
   const step = fc.oneof(
     owner.map((name) => (site: Site) => site.assign(name)),
@@ -97,7 +97,7 @@ test('an address is closed to every host that may take it for another container,
     site.wait(80_000);
     expect(site.holds.isEmpty).toBe(true);
   });
-  fc.assert(holdsAlways, { numRuns: 500 });
+  await fc.assert(holdsAlways, { numRuns: 500 });
 });
 
 describe('the wait', () => {

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import {
   type FilterFound,
@@ -233,8 +233,8 @@ describe('with arbitrary foreign rules', () => {
     routing: fc.constantFrom(ROUTING, null),
   });
 
-  test('one repair converges, and teardown restores the original table', () => {
-    fc.assert(
+  test('one repair converges, and teardown restores the original table', async () => {
+    await fc.assert(
       fc.property(foreign, wanted, (before, want) => {
         const { table, found } = applied(before, want);
         expect(repair(parse(table), want)).toEqual([]);

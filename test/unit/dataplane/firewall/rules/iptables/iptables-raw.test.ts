@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import type { FirewallFamily } from '../../../../../../src/dataplane/firewall/rules/config.ts';
 import {
@@ -93,10 +93,10 @@ describe('our jumps in PREROUTING', () => {
     expect(wanted.rules.join()).not.toContain('! -d');
   });
 
-  test('let no foreign rule be skipped, reorder none, and need no second repair', () => {
+  test('let no foreign rule be skipped, reorder none, and need no second repair', async () => {
     const rules = fc.array(fc.constantFrom(...DOCKERS, ...FOREIGN, ...OWN, SHORTCUT));
     const theirs = (all: readonly string[]) => all.filter((rule) => !rule.endsWith(RAW_CHAIN));
-    fc.assert(
+    await fc.assert(
       fc.property(rules, (found) => {
         const after = repaired(found);
         expect(theirs(after)).toEqual(theirs(found));
@@ -146,9 +146,9 @@ describe('the tunnel shortcut', () => {
     expect(repaired(FIVE, wantedAt('10.5.1.200'))).toEqual([SHORTCUT, ...FIVE]);
   });
 
-  test('skips no foreign rule, and needs no second repair', () => {
+  test('skips no foreign rule, and needs no second repair', async () => {
     const head = fc.array(fc.constantFrom(...DOCKERS, ...FOREIGN, ...OWN, HOST_DROP, SHORTCUT, TUNNEL));
-    fc.assert(
+    await fc.assert(
       fc.property(head, fc.subarray(FIVE), (first, last) => {
         const after = repaired([...first, ...last], wanted);
         const skipped = after.includes(TUNNEL) ? after.slice(after.indexOf(TUNNEL) + 1) : [];
