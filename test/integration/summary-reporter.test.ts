@@ -137,7 +137,7 @@ describe('a failure', () => {
       'lab/broken.js': `throw new Error('cannot load');`,
       'lab/unhandled.js': `test('passes', () => { Promise.reject(new Error('late')); return new Promise(setImmediate); });`,
       'unit/property.js': `
-        import fc from '${repository}/node_modules/fast-check/lib/fast-check.js';
+        import * as fc from '${repository}/node_modules/fast-check/lib/fast-check.js';
         test('fails', () => fc.assert(fc.property(fc.nat(), () => false)));`,
     });
     const first = await run(
@@ -163,7 +163,7 @@ describe('a failure', () => {
 test('a property has a fixed seed in the regular suite', async () => {
   const run = suiteOf({
     'unit/property.js': `
-      import fc from '${repository}/node_modules/fast-check/lib/fast-check.js';
+      import * as fc from '${repository}/node_modules/fast-check/lib/fast-check.js';
       test('fails', () => fc.assert(fc.property(fc.nat(), () => false)));`,
   });
   const { stderr } = await run(`${VITEST} --reporter default`);

@@ -21,7 +21,7 @@ const SCRIPTS = [
 ];
 /** The only programs of this machine that the scripts find. */
 const TOOLS =
-  'awk bash cat cp dirname find grep ls mkdir mktemp mv rm sed sh sha256sum sleep sort tail tar touch';
+  'awk bash cat cp dirname find grep id ls mkdir mktemp mv rm sed sh sha256sum sleep sort tail tar touch';
 
 /** Its installer prints the text of src/main.ts. It first runs the file `during-build`, if there is one. */
 const RELEASE = `set -e
@@ -62,7 +62,7 @@ beforeEach(() => {
   put('calls', '');
   put('src/main.ts', 'first');
   putProgram('deploy/release/release.sh', RELEASE);
-  putNode('bin/node', '24.0.0');
+  putNode('bin/node', '26.0.0');
   putProgram('bin/npm', '');
   putProgram('bin/ssh', SSH);
   putProgram('bin/uname', 'echo Linux');
@@ -91,7 +91,7 @@ test('builds once for the same sources, and says how long that takes', async () 
   });
   put('notes.txt', 'not a source');
   expect(await install()).toMatchObject({ ...installed('first'), stderr: '' });
-  expect(calls()).toEqual(['built with v24.0.0']);
+  expect(calls()).toEqual(['built with v26.0.0']);
   expect(readFileSync(join(clone, 'out/1.2.3/.sources'), 'utf8')).toMatch(/^quick$/m);
 });
 
