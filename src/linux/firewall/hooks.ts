@@ -106,7 +106,8 @@ export const FORWARD = stages('ip', 'forward', {
   enforcement: { priority: -12, reads: [MARKS.permitted] },
   ipv6Limit: { priority: -12 },
   transitForgeries: { priority: -11 },
-  isolation: { priority: -10, sets: [MARKS.sameNetwork] },
+  // Before the main table, which tags only the stamped requests to named networks.
+  isolation: { priority: -11, sets: [MARKS.sameNetwork] },
   ingressFilter: { priority: -10 },
   // After the main table has tagged the requests.
   heldAddresses: { priority: -9 },

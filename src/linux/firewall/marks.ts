@@ -114,11 +114,14 @@ export const CONNECTION_MARKS = {
  */
 export const STAMP = 0x10;
 
+/** The nft match for packets that have neither the stamp nor a class. */
+export const LACKS_STAMP = 'meta priority & ffff:fff0 == none';
+
 /**
  * The nft text that stamps a packet without a class, and keeps the bits by which qdiscs choose a band. A verdict must
  * follow, because nft cannot parse a class before a semicolon.
  */
-export const SET_STAMP = 'meta priority & ffff:fff0 == none meta priority set meta priority | 0:10';
+export const SET_STAMP = `${LACKS_STAMP} meta priority set meta priority | 0:10`;
 
 /** Formats a packet mark or mask as nft prints it: `0x` and eight hex digits. */
 export function hex(value: number): string {

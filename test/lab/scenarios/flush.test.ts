@@ -75,6 +75,8 @@ describe('named networks and a firewall flush', () => {
 
   async function expectClosedDuring(command: string): Promise<void> {
     await farReachesDb();
+    // The main table sets a priority too, which must not pass for the stamp.
+    await passes('the main table is back', () => nft('list chain ip tsflannel tsf-requests'));
     a.program.kill('SIGSTOP');
     try {
       await nft(command);

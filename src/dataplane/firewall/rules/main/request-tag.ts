@@ -5,6 +5,7 @@
  */
 import { cidrBase, cidrLength, cidrOf, netmask } from '../../../../lib/net/cidr.ts';
 import { ipFromBigInt, ipToBigInt } from '../../../../lib/net/ip.ts';
+import { LACKS_STAMP } from '../../../../linux/firewall/marks.ts';
 import { type Chain, type NamedSet, regularChain } from '../../../../linux/firewall/nft/nft-description.ts';
 import { IPV4_TCP, intervalSet } from '../../../../linux/firewall/nft/nft-text.ts';
 import { DOCKER_BRIDGES } from '../../../../runtime/names.ts';
@@ -41,6 +42,8 @@ export function requestTagging(context: Context): RequestTagging {
   const elsewhere = subnets.map((subnet) => subnetMatch(context, 'daddr', '!=', subnet)).join(' ');
   const onNamedNetworks = [
     `${elsewhere} oifname != ${ANY_BRIDGE} return`,
+    // The tag would pass for the stamp, and so open the network while its isolation table is missing.
+    `${elsewhere} ${LACKS_STAMP} return`,
     `${elsewhere} iifname != ${ANY_BRIDGE} ${tagDirect}`,
     // A neighbour's request counts only if it is for a service address, which a stopped agent does not update.
     `${elsewhere} ct status dnat ct original ip daddr @tsf-pools ${tag}`,
