@@ -14,14 +14,11 @@ export class DecodeError extends Error {
 const TWO_32 = 2 ** 32;
 
 /**
- * Copies bytes, also those of a Buffer, into a plain Uint8Array. The memory comes from Buffer's shared pool, which is
- * cheaper for small copies than a separate allocation.
+ * Copies bytes, also those of a Buffer, into a plain Uint8Array with memory of its own. A copy in Buffer's shared pool
+ * would keep 64 KiB alive for as long as its entry is in the log.
  */
 export function copyBytes(bytes: Uint8Array): Uint8Array {
-  const { buffer, byteOffset } = Buffer.allocUnsafe(bytes.length);
-  const copy = new Uint8Array(buffer, byteOffset, bytes.length);
-  copy.set(bytes);
-  return copy;
+  return new Uint8Array(bytes);
 }
 
 export class ByteWriter {

@@ -41,6 +41,12 @@ describe('encoded log entries', () => {
     );
   });
 
+  it('keep no more memory alive than their payload', () => {
+    const value = { kind: 'command', term: 1, index: 1, payload: Uint8Array.of(7) };
+    const bytes = written((to) => encodeEntry(to, value as Parameters<typeof encodeEntry>[1]));
+    expect(decodeEntry(new ByteReader(bytes))).toHaveProperty('payload.buffer.byteLength', 1);
+  });
+
   it('do not share their payload with the input buffer after decoding', () => {
     const value = { kind: 'command', term: 1, index: 1, payload: new Uint8Array([7]) };
     const bytes = written((to) => {
