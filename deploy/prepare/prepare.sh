@@ -239,7 +239,7 @@ need_host_root() {
 # Debian 12 as the image node:26-slim has it, and with its own Node 18, its npm and the demo's tools.
 need_ordinary_roots() {
   need_minimal_root slim libatomic1 &&
-    need_minimal_root node18 nodejs,npm,iproute2,iptables,nftables,iputils-ping,procps,traceroute,busybox-static
+    need_minimal_root node18 nodejs,npm,libatomic1,iproute2,iptables,nftables,iputils-ping,procps,traceroute,busybox-static
 }
 
 need_minimal_root() {

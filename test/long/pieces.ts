@@ -342,7 +342,7 @@ export const PIECES: readonly Piece[] = [
   {
     name: 'packages',
     description:
-      'all packages, with failed upgrades and removal; npm 10 to 12; building in a clone, and sshd',
+      'all packages, with failed upgrades and removal; npm 11 and 12; building in a clone, and sshd',
     files: ['docker/packages/'],
     longOnly: {
       'docker/packages/archive': ['docker/packages/getting-started'],

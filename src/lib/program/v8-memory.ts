@@ -56,13 +56,13 @@ function limitGrowth(): void {
 
 /**
  * Makes V8 free unused bytecode soon after startup. The compile cache loads the bytecode of every function, of which 7
- * MB are needed only for startup or by other commands. V8 normally frees bytecode that has not run for five full
+ * MB are needed only for startup or by other commands. V8 normally frees bytecode that has not run for six full
  * garbage collections, but an idle process does not collect that often. So for AFTER_START_MS, one collection is
  * enough, and it also compacts the heap. A function whose bytecode was freed is compiled again at its next call.
  */
 function shrinkAfterStart(): void {
   setFlagsFromString('--optimize-for-size --bytecode-old-age=1');
-  setTimeout(() => setFlagsFromString('--no-optimize-for-size --bytecode-old-age=5'), AFTER_START_MS).unref();
+  setTimeout(() => setFlagsFromString('--no-optimize-for-size --bytecode-old-age=6'), AFTER_START_MS).unref();
 }
 
 /**

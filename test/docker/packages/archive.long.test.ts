@@ -112,6 +112,16 @@ describe('install.sh', () => {
     expect(await files()).toBe(before);
   });
 
+  test('names the package of a library that its Node lacks, and changes nothing', async () => {
+    const before = await files();
+    const eachCopy = "for file in $(ldconfig --print-cache | sed -n 's/.*libatomic.so.1 .*=> //p'); do";
+    await root.shell(`${eachCopy} [ ! -e $file ] || mv $file $file.away; done`);
+    const result = await root.tryRun(['sh', '/srv/install.sh', archive]);
+    await root.shell(`${eachCopy} [ -e $file ] || mv $file.away $file; done`);
+    expect(result).toMatchObject(failure('Install with: apt install libatomic1'));
+    expect(await files()).toBe(before);
+  });
+
   test('rejects a host with musl, the Debian package or the npm package', async () => {
     for (const [file, create, text] of [
       ['/usr/local/bin/getconf', 'ln -s /bin/false', 'needs glibc 2.28'],

@@ -1,8 +1,8 @@
 /** No decoder crashes, hangs or takes memory without bound, whatever it is given. More of the same: `npm run fuzz`. */
 import { expect, test } from 'vitest';
-import { compiled, runCompiled } from '../compiled.ts';
+import { runCompiled } from '../compiled.ts';
+import { TARGETS } from './fuzz.ts';
 
-const { TARGETS } = compiled<typeof import('./fuzz.ts')>('test/sim/fuzz/fuzz.ts');
 /** The first seed. `npm run fuzz` begins at 1, so it tries other inputs. */
 const SEED = 1 << 30;
 const INPUTS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 250_000 : 2_000;
