@@ -54,7 +54,10 @@ export async function baseImage(tar: string, further: readonly string[] = []): P
     (path) => existsSync(path) && (!lstatSync(path).isDirectory() || path === '/tmp'),
   );
   // The same file has two names where /bin is a link to /usr/bin.
-  const real = new Set(files.map((path) => join(realpathSync(dirname(path)), basename(path))));
+  const names = files.map((path) => join(realpathSync(dirname(path)), basename(path)));
+  // A library's link may lead to a newer version, which is in no package.
+  const libraries = files.filter((path) => /\.so\.\d+$/.test(path)).map((path) => realpathSync(path));
+  const real = new Set([...names, ...libraries]);
   await run(['tar', '--create', '--no-recursion', '--null', '--files-from=-', `--file=${tar}`], {
     input: [...real].join('\0'),
   });
