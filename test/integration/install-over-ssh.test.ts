@@ -30,13 +30,17 @@ const SCRIPT = readFileSync(join(repository, 'deploy/install-over-ssh.sh'), 'utf
 const TOOLS =
   'cat chmod cut date dirname flock grep head mkdir mkfifo mktemp readlink rm sed setsid sh sleep stty tail tar timeout touch tr';
 
-/** Waits for Ctrl-C if its command, followed by the earlier calls, matches the next line of the host's file `hangs`. */
+/**
+ * Waits for Ctrl-C if its command, followed by the earlier calls, matches the next line of the host's file `hangs`. With the
+ * file `loses-output`, the command has run by then.
+ */
 const SSH = `#!/bin/sh
 case $* in *'-O exit'*) exec touch master-closed ;; -G*) exit ;; esac
 shift $(($# - 2))
 cd "$1"
 if [ -s hangs ] && { echo "$2"; cat calls; } | tr '\\n' ' ' | grep -q "$(head -n 1 hangs)"; then
   sed -i 1d hangs
+  [ ! -e loses-output ] || sh -c "$2" >/dev/null
   exec sh -c 'echo hanging >&2; exec sleep 60'
 fi
 PATH=$PWD/usr/bin:$PATH exec sh -c "$2"`;
@@ -469,6 +473,15 @@ test.each([
   addHost('a', DOCKER);
   expect(await run(`--init a -- ${words}`)).toMatchObject(SUCCESS);
   expect(callsOn('a').includes('token revoke 1111111111')).toBe(isRevoked);
+});
+
+test('Ctrl-C while the file of a new token is removed still revokes the token', async () => {
+  addHost('a', { ...FINISHED, hangs: 'rm -r.*token create', 'loses-output': '' });
+  addHost('b', DOCKER);
+  const result = await run('--join a b');
+  expect(result).toMatchObject(failure(/Interrupted/));
+  expect(result.stderr).not.toContain('may be left');
+  expect(callsOn('a').at(-1)).toBe('token revoke 2222222222');
 });
 
 describe('a token that stays valid', () => {
