@@ -197,14 +197,11 @@ describe('the fast path through VXLAN', () => {
 
   test('a card that begins to lose wrapped acknowledgements delays a download only once', async () => {
     const { client, server } = await connectPair(box('a'), box('c'), box('c').address);
-    await using wrapped = await rule(hosts.near, AT_SWITCH, `${WRAPPED} ip daddr ${hosts.c.address} counter`);
-    await until('the connection is wrapped', async () => {
-      for (let sent = 0; sent < 10; sent++) await transfer(client, server, 100);
-      await transfer(server, client, 1 << 20);
-      return (await wrapped.count()) > 50;
-    });
-    await using lost = await rule(hosts.near, AT_SWITCH, `${WRAPPED} counter drop`);
+    await using lost = await rule(hosts.near, AT_SWITCH, `${WRAPPED} ip length < 200 counter drop`);
+    // Acknowledgements are wrapped only after requests have proven the peer, and one reordered segment voids that proof.
+    // So each download follows requests, which are too long for the rule.
     await until('acknowledgements are lost', async () => {
+      for (let sent = 0; sent < 10; sent++) await transfer(client, server, 200);
       await transfer(server, client, 8 << 20);
       return (await lost.count()) > 0;
     });
