@@ -6,7 +6,7 @@
  * and it records their traffic. On all networks, it also keeps requests from an address's next owner (reuse/).
  */
 
-import { bridgeOf } from '../../cluster/state/networks/named-network.ts';
+import { BRIDGE_PREFIX, bridgeOf } from '../../cluster/state/networks/named-network.ts';
 import { dnsAddressOf } from '../../config/domain.ts';
 import { CLIENT_PORT_MIN } from '../../dataplane/firewall/rules/common/mid-stream.ts';
 import { type FrameMatch, isEnforced } from '../../dataplane/firewall/rules/restricted/restriction-tables.ts';
@@ -111,13 +111,13 @@ function bindingRules(
     baseChain('tsf-prerouting', BRIDGE_PREROUTING.senders, [
       `${FROM_PORT} . ether saddr . ip saddr @tsf-bindings accept`,
       `${FROM_PORT} . ether saddr . arp saddr ip @tsf-bindings accept`,
-      `${FROM_PORT} @tsf-bound-ports drop`,
+      dropAtBoundPort(FROM_PORT, 'ibrname', match),
       `${fromPortOf(networks, match)} goto tsf-unbound`,
     ]),
     baseChain('tsf-postrouting', BRIDGE_POSTROUTING.receivers, [
       `${TO_PORT} . ether daddr . ip daddr @tsf-bindings accept`,
       'ether type arp accept',
-      `${TO_PORT} @tsf-bound-ports drop`,
+      dropAtBoundPort(TO_PORT, 'obrname', match),
       // Drop only packets for this host's slices: if the uplink is a bridge, packets for other hosts pass this hook
       // too.
       `${hasMark(MARKS.sameNetwork)} ip daddr @tsf-slices drop`,
@@ -149,6 +149,15 @@ function auditRules(networks: Networks, match: FrameMatch): Omit<Table, 'family'
     ]),
   ];
   return { sets: [rangeSet('tsf-audited', networks), ...ATTEMPT_RECORD.sets], chains };
+}
+
+/**
+ * Drops the frames of a bound port. Foreign bridges are exempt where the kernel can tell them apart, because a saved
+ * ruleset outlasts a boot, and Podman may then give the same name and index to an unrelated container's port.
+ */
+function dropAtBoundPort(port: string, bridge: 'ibrname' | 'obrname', match: FrameMatch): string {
+  const drop = `${port} @tsf-bound-ports drop`;
+  return match === 'bridge' ? `meta ${bridge} "${BRIDGE_PREFIX}*" ${drop}` : drop;
 }
 
 function portKey({ portName, port }: Binding): string {

@@ -2,8 +2,6 @@
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { bridgeOf } from '../../../src/cluster/state/networks/named-network.ts';
-import { toCidr } from '../../../src/lib/net/cidr.ts';
-import { toIp } from '../../../src/lib/net/ip.ts';
 import type { Mac } from '../../../src/lib/net/mac.ts';
 import { MARKS, setMark } from '../../../src/linux/firewall/marks.ts';
 import { tableText } from '../../../src/linux/firewall/nft/nft-text.ts';
@@ -14,19 +12,10 @@ import type { Namespace } from '../../support/lab/namespace.ts';
 import { arrives } from '../../support/lab/sockets.ts';
 import { useLab } from '../../support/lab/use-lab.ts';
 import { mac } from '../../support/samples/kernel.ts';
+import { SAVED, SAVED_NETWORK } from '../../support/samples/saved-ports.ts';
 
-const NETWORK = {
-  id: '00000000a1',
-  name: 'web',
-  range: toCidr('10.6.0.0/16'),
-  slice: toCidr('10.6.1.0/24'),
-  gateway: toIp('10.6.1.1'),
-  internal: false,
-  policy: 'enforce',
-} as const;
-const BRIDGE = bridgeOf(NETWORK);
+const BRIDGE = bridgeOf(SAVED_NETWORK);
 const BRIDGE_MAC = mac(1);
-const SAVED = { port: 700, portName: 'veth0', mac: mac(2), address: toIp('10.6.1.2') };
 /** Marks the host's packets as a policy marks those that it permits. */
 const PERMIT_ALL = `table ip permit {
   chain output { type filter hook output priority 0; ${setMark(MARKS.sameNetwork)}; }
@@ -46,7 +35,7 @@ describe.each(DEBIAN_RELEASES)('a ruleset that the nft of Debian %s has saved', 
     await container.configure([
       `address add ${SAVED.address}/24 dev eth0`,
       'link set eth0 up',
-      `neighbour replace ${NETWORK.gateway} lladdr ${BRIDGE_MAC} dev eth0`,
+      `neighbour replace ${SAVED_NETWORK.gateway} lladdr ${BRIDGE_MAC} dev eth0`,
     ]);
   }
   const detach = (): Promise<string> => container.ip('link delete eth0');
@@ -57,13 +46,13 @@ describe.each(DEBIAN_RELEASES)('a ruleset that the nft of Debian %s has saved', 
     writeTools(host.tools, { release });
     await host.configure([
       `link add ${BRIDGE} address ${BRIDGE_MAC} up type bridge`,
-      `address add ${NETWORK.gateway}/24 dev ${BRIDGE}`,
+      `address add ${SAVED_NETWORK.gateway}/24 dev ${BRIDGE}`,
     ]);
   });
 
   test('loads without the ports that it names', async () => {
     await attach(SAVED.portName, SAVED.mac);
-    const tables = portTables([NETWORK], [SAVED], 'address', new Map([[SAVED.address, [SAVED.port]]]));
+    const tables = portTables([SAVED_NETWORK], [SAVED], 'address', new Map([[SAVED.address, [SAVED.port]]]));
     await runTool(host, 'nft -f -', tables.map((table) => tableText('tsflannel-policy', table)).join(''));
     await runTool(host, 'nft -f -', PERMIT_ALL);
     const saved = await runTool(host, 'nft list ruleset');
@@ -88,7 +77,7 @@ describe.each(DEBIAN_RELEASES)('a ruleset that the nft of Debian %s has saved', 
 
     expect({
       receives: await arrives({ from: host, to: container, destination: SAVED.address }, passes),
-      sends: await arrives({ from: container, to: host, destination: NETWORK.gateway }, passes),
+      sends: await arrives({ from: container, to: host, destination: SAVED_NETWORK.gateway }, passes),
     }).toEqual({ receives: passes, sends: passes });
   });
 });
