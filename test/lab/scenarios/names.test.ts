@@ -433,9 +433,14 @@ describe('container DNS', () => {
   test('a client that goes on to its search domain finds no LAN machine either, even if the agent returns meanwhile', async () => {
     const [agent] = agents;
     const [box] = boxes;
+    const startAgent = async (): Promise<void> => {
+      await agent.agent();
+      await known('box2');
+      // A name can resolve before the table has it. This request waits for the table.
+      await agent.ask('names', { name: 'box2' });
+    };
     agent.host.resolvConf(`search lan\nnameserver ${RESOLVER}\n`);
-    await agent.agent();
-    await known('box2');
+    await startAgent();
     await agent.stop();
     await agent.host.run(['nft', 'flush set ip tsflannel-names tsf-sought-4']);
     const dnsOptions = 'options ndots:0 timeout:1 attempts:1';
@@ -448,8 +453,7 @@ describe('container DNS', () => {
       '192.0.2.1',
     ]);
 
-    await agent.agent();
-    await known('box2');
+    await startAgent();
     expect(await resolve(box, 'box2.lan')).toBe('');
   });
 
