@@ -21,7 +21,7 @@ const RECORDED_COMMITS = {
   '1.1.0': '6d3e4e0',
   '1.2.0': '05fadcc',
   '1.3.0': '3cbe32f',
-  '2.0.0': 'dc56b3e',
+  '2.0.0': '3ea011a',
 };
 
 type Release = keyof typeof RECORDED_COMMITS;
