@@ -22,7 +22,13 @@ const HEARTBEAT_MS = 100;
 const DROPPED_MS = 500;
 /** One server keeps sending, one sends first after the repair, and one has a port like a client's. */
 const PORTS = { busy: 7_000, idle: 7_001, high: 61_500 };
+/** The flush filter lets no connection into a named network begin. */
 const INBOUND = 'LAN to an enforced network';
+/**
+ * The filter drops this way's replies too. So it opens only by chance, if a second flush falls between the repairs of
+ * two tables. lab/firewall/flush opens it each time.
+ */
+const OUTBOUND = 'egress network to the LAN';
 const TABLES = ['tsflannel-networks', 'tsflannel-restricted', 'tsflannel-policy', 'tsflannel-egress'];
 
 interface End {
@@ -72,7 +78,7 @@ useLab(async (lab) => {
   forbidden = {
     [INBOUND]: [lan, db],
     'egress network to its host': [jail, host],
-    'egress network to the LAN': [jail, lan],
+    [OUTBOUND]: [jail, lan],
     'confined project to its host': [project, host],
     'confined project to the LAN': [project, lan],
   };
@@ -159,8 +165,8 @@ test(`five seconds after each of ${FLUSHES} flushes, no forbidden connection is 
 
   process.stdout.write(`${JSON.stringify(counts)}\n`);
   for (const [way, count] of Object.entries(counts)) {
-    // The flush filter lets no connection into a named network begin.
-    expect(count.began > 0, `whether connections from the ${way} began`).toBe(way !== INBOUND);
+    if (way !== OUTBOUND)
+      expect(count.began > 0, `whether connections from the ${way} began`).toBe(way !== INBOUND);
     expect(count.open, `connections from the ${way} that stayed open`).toBe(0);
   }
 });
