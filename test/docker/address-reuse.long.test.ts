@@ -22,7 +22,7 @@ import { arrives, bind, DROPPED_MS, happens, open } from '../support/lab/sockets
 import { useLab } from '../support/lab/use-lab.ts';
 import { unpackReleasedBuild } from '../support/releases/build.ts';
 
-const released = await unpackReleasedBuild('1.3.0');
+const released = await unpackReleasedBuild('2.0.0');
 afterAll(() => released[Symbol.asyncDispose]());
 
 const SERVERS = ['site', 'admin'] as const;
@@ -299,30 +299,22 @@ describe.each(VARIANTS)('on the networks shop and $shared, with Docker $engine.v
     await allAreReached();
   });
 
-  test('a host with 1.3.0 confirms too', async () => {
+  test('a host with 2.0.0 confirms too', async () => {
     await exchange(c, released.executable);
     await swap();
     await allAreReached();
   });
 
-  test('after a rollback with a closed address, restarted containers are reached, and so they are after the upgrade', async () => {
+  test('a closed address stays closed through a rollback and an upgrade, and opens afterwards', async () => {
     await a.stop();
     const [closed] = await swap();
     await becomes('the closure', () => responder(client, closed), 'ECONNREFUSED');
     await exchange(b, released.executable);
+    expect(await responder(client, closed)).toBe('ECONNREFUSED');
+    await exchange(b, executable());
+    expect(await responder(client, closed)).toBe('ECONNREFUSED');
     await a.agent();
     await allAreReached();
-    await swap();
-    await allAreReached();
-    await until(
-      'the ports are unbound',
-      async () => !(await b.host.run(['nft', 'list tables'])).includes('bridge tsflannel-policy'),
-    );
-    await exchange(b, executable());
-    await until('the ports are bound', async () =>
-      (await b.host.run(['nft', 'list tables'])).includes('bridge tsflannel-policy'),
-    );
-    for (const address of await addressesOf('admin')) expect(await responder(client, address)).toBe('admin');
   });
 
   test('a host without the bridge family keeps working, and says what it lacks', async () => {

@@ -2,7 +2,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { DrainChange } from '../../api/answers.ts';
 import type { MissingPart } from '../../api/drain.ts';
-import { UNKNOWN_TTL_SECONDS } from '../../config/domain.ts';
 import { groupBy } from '../../lib/collections/group-by.ts';
 import { EXIT, type ExitCode, shortList } from '../../lib/errors.ts';
 import type { CommandSpec } from '../command-tree.ts';
@@ -12,10 +11,10 @@ import { wrap } from '../text/format.ts';
 
 const NAMED_MAX = 20;
 /**
- * How long to wait for DNS caches, which round up to whole seconds. This also covers Traefik, which applies changes
- * every two seconds.
+ * How long clients may still use a withdrawn replica. Traefik applies changes every two seconds, and DNS caches, which
+ * round up to whole seconds, take no longer. One second is added.
  */
-const CACHE_MS = (UNKNOWN_TTL_SECONDS + 1) * 1_000;
+const CACHE_MS = 3_000;
 
 export const drain: CommandSpec = {
   usage: 'drain [host]',

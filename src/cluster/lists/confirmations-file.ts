@@ -25,25 +25,23 @@ export const CONFIRMATIONS_FORMAT: StateFormat<SavedConfirmations & { readonly b
 export interface ConfirmationsFileOptions {
   readonly runDir: string;
   readonly bootId: string;
-  /** Which kind of agent has left the kernel's policy rules: one that keeps this file, or 1.3.0. Null without rules. */
-  readonly policyRulesOf: 'saving-agent' | 'older-agent' | null;
+  /** Whether the kernel has the last agent's policy rules. */
+  readonly hasPolicyRules: boolean;
   readonly log: Pick<Log, 'warn'>;
 }
 
 /**
  * Reads the last agent's file. It confirms nothing if it is damaged or from before the last boot, or if its agent's rules
- * are gone: after a rollback, 1.3.0 may have given the addresses to other containers without recording that.
+ * are gone, as after `down`.
  */
 export async function openConfirmationsFile(options: ConfirmationsFileOptions): Promise<ConfirmationStore> {
-  const { runDir, bootId, policyRulesOf, log } = options;
+  const { runDir, bootId, hasPolicyRules, log } = options;
   const file = new StateFile(join(runDir, 'confirmations.json'), CONFIRMATIONS_FORMAT);
-  const saved = policyRulesOf === 'saving-agent' ? await file.readOfBoot(bootId).catch(() => null) : null;
+  const saved = hasPolicyRules ? await file.readOfBoot(bootId).catch(() => null) : null;
   // Once this agent has written its rules, the next one would trust an outdated file.
-  if (policyRulesOf !== 'saving-agent') await rm(file.path, { force: true }).catch(() => undefined);
-  // 1.3.0 writes no such file. The addresses that it has opened stay open, so that the upgrade cuts no traffic.
-  const isUpgrade = policyRulesOf === 'older-agent';
+  if (!hasPolicyRules) await rm(file.path, { force: true }).catch(() => undefined);
   return {
-    earlier: isUpgrade ? 'logged' : (saved ?? NOTHING_CONFIRMED),
+    earlier: saved ?? NOTHING_CONFIRMED,
     save(confirmations: SavedConfirmations): void {
       try {
         // The file is overwritten in place, so that a failed write leaves it damaged instead of outdated.

@@ -46,8 +46,8 @@ export interface SavedConfirmations {
 export const NOTHING_CONFIRMED: SavedConfirmations = { holders: [], confirmed: [] };
 
 export interface ConfirmationStore {
-  /** What the last agent has saved. `logged` means that all hosts are taken to know the identities in the log. */
-  readonly earlier: SavedConfirmations | 'logged';
+  /** What the last agent has saved. */
+  readonly earlier: SavedConfirmations;
   /** Replaces the saved state before it returns, because a changed list is sent right afterwards. */
   save(confirmations: SavedConfirmations): void;
 }
@@ -70,9 +70,8 @@ export class Confirmations {
   #isWaiting = false;
   #hasClosedAddresses = false;
 
-  /** `logged` are this host's container identities in the Raft log at startup. */
-  constructor(store: ConfirmationStore, logged: Identities) {
-    const { holders, confirmed } = store.earlier === 'logged' ? NOTHING_CONFIRMED : store.earlier;
+  constructor(store: ConfirmationStore) {
+    const { holders, confirmed } = store.earlier;
     const versions = [...holders.map(({ since }) => since), ...confirmed.map(({ version }) => version)];
     this.#store = store;
     this.#base = versions.reduce((a, b) => Math.max(a, b), 0);
@@ -80,7 +79,6 @@ export class Confirmations {
     this.#settled = this.#base;
     this.#confirmed = new Map(confirmed.map(({ host, version }) => [host, version]));
     for (const holder of holders) this.#holders.set(holder.address, holder);
-    if (store.earlier === 'logged') this.record(logged, 0);
   }
 
   /**

@@ -1,7 +1,7 @@
 /** The request `lists` and its response. docs/internals/design.md describes the exchange. */
 import { randomBytes } from 'node:crypto';
 import type { ReplicaId } from '../../../raft/index.ts';
-import { DNS_TTL_SECONDS, UNKNOWN_TTL_SECONDS } from '../../config/domain.ts';
+import { DNS_TTL_SECONDS } from '../../config/domain.ts';
 import { MEMBERS_MAX } from '../../config/limits.ts';
 import {
   boolean,
@@ -26,16 +26,10 @@ const digest = text(/^[\w-]{22}$/);
 
 /** The random part of a run's id. It is short, because every learner receives the id of every host. */
 const RUN_BYTES = 8;
-const RUN_WITH_TTL = /^[\w-]{11}(\d)$/;
 
-/** A new id for a run. It ends with the agent's DNS TTL, because every relay and every reference passes the id on whole. */
+/** A new id for a run. It ends with the agent's DNS TTL, without which 2.0.0 holds an address for four seconds longer. */
 export function newRun(): string {
   return `${randomBytes(RUN_BYTES).toString('base64url')}${DNS_TTL_SECONDS}`;
-}
-
-/** The TTL of the DNS responses of the agent with this run id. */
-export function ttlSecondsOf(run: string): number {
-  return Number(RUN_WITH_TTL.exec(run)?.[1] ?? UNKNOWN_TTL_SECONDS);
 }
 
 const VERSION = {

@@ -50,10 +50,10 @@ interface ServerGroup {
 }
 
 /**
- * An empty set that shows that the table's last writer has kept confirmations.json up to date. 1.3.0 does not keep that
- * file, and rewrites the table without this set.
+ * An empty set that shows that the table's last writer has kept confirmations.json up to date. Without it, 2.0.0 would
+ * trust its log instead of that file after a rollback.
  */
-export const SAVING_AGENT_SET: ObjectName = 'tsf-confirmations-saved';
+const SAVING_AGENT_SET: ObjectName = 'tsf-confirmations-saved';
 
 const REVERSED = hex(CONNECTION_MARKS.reversed.value);
 const MARK_REVERSED = `ct mark set ct mark | ${REVERSED}`;

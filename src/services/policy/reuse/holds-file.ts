@@ -5,11 +5,8 @@
 
 import { nodeId } from '../../../cluster/state/members/node-id.ts';
 import { MEMBERS_MAX } from '../../../config/limits.ts';
-import { NFT_TABLE } from '../../../dataplane/firewall/rules/main/ingress-filter.ts';
-import { REQUEST_TAG } from '../../../dataplane/firewall/rules/main/request-tag.ts';
 import { StateFile, type StateFormat } from '../../../lib/files/state-file.ts';
 import { array, ip, list, openObject, string } from '../../../lib/text/strict-json.ts';
-import type { NftTables } from '../../../linux/firewall/nft/nft-tables.ts';
 import type { RulesetWatch } from '../../../linux/firewall/ruleset-watch.ts';
 import { POLICY_TABLE } from '../attempt-record.ts';
 import type { SavedHolds } from './holds.ts';
@@ -32,19 +29,19 @@ export interface HoldStore {
   save(holds: SavedHolds): Promise<void>;
 }
 
-interface Rules {
-  readonly ruleChanges: Pick<RulesetWatch, 'lacksTable'>;
-  readonly tables: Pick<NftTables, 'list'>;
-}
-
 /**
  * Reads the last agent's file; call it before any table is written. If that agent's rules have gone without a reboot,
- * as after `down` or a rollback, containers may have changed unrecorded, so the file is ignored.
+ * as after `down`, containers may have changed unrecorded, so the file is ignored.
  */
-export async function openHoldsFile(path: string, bootId: string, rules: Rules): Promise<HoldStore> {
+export async function openHoldsFile(
+  path: string,
+  bootId: string,
+  rules: Pick<RulesetWatch, 'lacksTable'>,
+): Promise<HoldStore> {
   const file = new StateFile(path, HOLDS_FORMAT);
   const content = await file.read().catch(() => null);
-  let saved: SavedHolds | null = content?.bootId !== bootId || (await hasRules(rules)) ? content : null;
+  const hasRules = !rules.lacksTable('bridge', POLICY_TABLE) || !rules.lacksTable('inet', POLICY_TABLE);
+  let saved: SavedHolds | null = content?.bootId !== bootId || hasRules ? content : null;
   return {
     get saved() {
       return saved;
@@ -54,12 +51,4 @@ export async function openHoldsFile(path: string, bootId: string, rules: Rules):
       return file.update(holds.owners.length + holds.holds.length === 0 ? null : { bootId, ...holds });
     },
   };
-}
-
-/** The table of held addresses outlasts a rollback, so it counts only together with the main table's tag. */
-async function hasRules({ ruleChanges, tables }: Rules): Promise<boolean> {
-  if (!ruleChanges.lacksTable('bridge', POLICY_TABLE)) return true;
-  if (ruleChanges.lacksTable('inet', POLICY_TABLE)) return false;
-  const main = await Promise.all([tables.list('ip', NFT_TABLE), tables.list('ip6', NFT_TABLE)]);
-  return main.some((text) => text?.includes(REQUEST_TAG));
 }

@@ -3,8 +3,9 @@
  * it is closed to each host until that host has confirmed the release and its clients' DNS caches have expired, or
  * until the same owner is back. Reads no clock, and does no I/O.
  */
-import type { Receipt } from '../../../cluster/lists/receipts.ts';
+import type { Contact } from '../../../cluster/lists/confirmations.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
+import { DNS_TTL_SECONDS } from '../../../config/domain.ts';
 import { groupBy } from '../../../lib/collections/group-by.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import { isSameOwner, type Owner, type Owners } from './owners.ts';
@@ -92,14 +93,14 @@ export class Holds {
   }
 
   /** Starts the TTL for the hosts that have confirmed, and ends what is over. `receiptOf` is null for a non-member. */
-  advance(receiptOf: (host: NodeId) => Receipt | null, nowMs: number): void {
+  advance(receiptOf: (host: NodeId) => Contact | null, nowMs: number): void {
     for (const [address, holds] of this.#holds) {
       for (const { version, opensAtMs } of holds) {
         for (const [host, atMs] of opensAtMs) {
           const receipt = receiptOf(host);
           if (receipt === null || atMs <= nowMs) opensAtMs.delete(host);
           else if (atMs === UNCONFIRMED && receipt.sequence >= version)
-            opensAtMs.set(host, Math.ceil((nowMs + receipt.ttlMs + SLACK_MS) / STEP_MS) * STEP_MS);
+            opensAtMs.set(host, Math.ceil((nowMs + DNS_TTL_SECONDS * 1_000 + SLACK_MS) / STEP_MS) * STEP_MS);
         }
       }
       const lasting = holds.filter((hold) => hold.opensAtMs.size > 0 || hold.repeatsEndAtMs > nowMs);

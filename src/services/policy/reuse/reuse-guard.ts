@@ -4,7 +4,6 @@
  * `bridge` table. All rules stay when the agent stops.
  */
 import type { ListExchange } from '../../../cluster/lists/list-exchange.ts';
-import type { Receipt } from '../../../cluster/lists/receipts.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { unlessBug } from '../../../lib/async/supervisor.ts';
 import { Worker } from '../../../lib/async/worker.ts';
@@ -171,7 +170,7 @@ export class ReuseGuard implements AsyncDisposable {
   #advance(nowMs: number): void {
     const { lists } = this.#options;
     const hosts = this.#holds.isEmpty ? [] : this.#otherHosts();
-    const receipts = new Map<NodeId, Receipt>(hosts.map((host) => [host, lists.receiptOf(host)]));
+    const receipts = new Map(hosts.map((host) => [host, lists.receiptOf(host)]));
     this.#holds.advance((host) => receipts.get(host) ?? null, nowMs);
     // A host whose list does not arrive here confirms nothing until `followHosts` is called.
     const awaits = (address: Ip): boolean =>

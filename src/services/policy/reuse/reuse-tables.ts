@@ -1,6 +1,6 @@
 /**
  * Describes the rules that keep a request from an address's next owner. They act only on packets that the main table has
- * tagged (request-tag.ts), so they do nothing under a release that sets no tag. Pure.
+ * tagged (request-tag.ts). Pure.
  */
 import { REFUSE_CHAIN } from '../../../dataplane/firewall/rules/common/resets.ts';
 import { REQUEST_TAG } from '../../../dataplane/firewall/rules/main/request-tag.ts';
