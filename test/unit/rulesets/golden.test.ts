@@ -2,11 +2,12 @@
  * Compares the firewall rules with their golden files. After an intended change, `UPDATE_GOLDEN=1 npx vitest run
  * test/unit/rulesets` rewrites the files; then read the difference.
  */
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { TABLE_NAMES } from '../../../src/linux/firewall/nft/nft-description.ts';
 import { tableText } from '../../../src/linux/firewall/nft/nft-text.ts';
+import { expectGolden } from '../../support/golden.ts';
 import { IPTABLES_SAMPLES, SAMPLE_TABLES } from '../../support/samples/rulesets.ts';
 
 const GOLDEN = join(import.meta.dirname, 'golden');
@@ -21,8 +22,7 @@ const texts = new Map([
 const allText = [...texts.values()].join('');
 
 test.each([...texts])('the rules are those of golden/%s', (file, text) => {
-  if (process.env['UPDATE_GOLDEN'] === '1') writeFileSync(join(GOLDEN, file), text);
-  expect(text).toBe(readFileSync(join(GOLDEN, file), 'utf8'));
+  expectGolden(text, join(GOLDEN, file));
 });
 
 test('every golden file has a sample', () => {

@@ -1,5 +1,7 @@
 /** What `down` says about rules that must stay, and the drop-ins that restore them at boot. */
 
+import { existsSync, readdirSync } from 'node:fs';
+import { basename, join } from 'node:path';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { TeardownOptions } from '../../../../../src/agent/control/local-api.ts';
 import { teardown } from '../../../../../src/agent/operations/teardown/down.ts';
@@ -7,8 +9,10 @@ import { BootFilter, NetworksBootFilter } from '../../../../../src/dataplane/fir
 import type { FirewallRemains } from '../../../../../src/dataplane/firewall/firewall.ts';
 import { HostFirewall } from '../../../../../src/dataplane/firewall/host-firewall.ts';
 import { createLog } from '../../../../../src/lib/logging/log.ts';
+import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { PODMAN } from '../../../../../src/runtime/podman.ts';
+import { expectGolden } from '../../../../support/golden.ts';
 import { TestCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 
@@ -119,4 +123,40 @@ test("Podman's named networks stay closed although their bridges exist only with
   bridges.mockResolvedValue(['podman0']);
   expect(await down(host)).toEqual([]);
   expect(filter.exists()).toBe(false);
+});
+
+test('what down says and leaves for each runtime is that of remains.txt', async () => {
+  const everything = {
+    openBridges: ['tsfl0', 'docker0'],
+    filteredSubnets: [{ network: toCidr('fd05::/48'), subnet: toCidr('fd05::/64'), bridges: ['docker0'] }],
+    hasBridgeFilter: true,
+  } as const;
+  const lines: string[] = [];
+
+  for (const socket of [DOCKER_SOCKET, PODMAN_SOCKET, OTHER_SOCKET])
+    for (const options of [{}, { isUninstalling: true }] as const) {
+      using _ = vi.spyOn(PODMAN, 'transientBridges').mockResolvedValue([]);
+      const host = await hostWith(socket);
+      const { root, kernel } = host.system;
+      const units = `/etc/systemd/system/${socket === PODMAN_SOCKET ? 'podman.socket' : 'docker.service'}.d`;
+      for (const name of ['restricted', 'egress', 'traffic'])
+        host.system.writeFile(`${units}/tsflannel-${name}.conf`, '');
+      for (const table of ['ip tsflannel', 'ip6 tsflannel', 'ip tsflannel-networks', 'ip tsflannel-egress'])
+        await host.system.exec(['nft', '-f', '-'], `table ${table} {\n}\n`);
+
+      const record = async (situation: string, remains: Partial<FirewallRemains>): Promise<void> => {
+        const said = await downWith(host, remains, options);
+        const files = existsSync(root + units) ? readdirSync(root + units).sort() : [];
+        lines.push(
+          `# ${options.isUninstalling ? 'uninstall' : 'down'} with ${basename(socket)}: ${situation}`,
+          ...said.map((text) => text.replaceAll(root, '')),
+          `Drop-ins: ${files.join(' ') || 'none'}\n`,
+        );
+      };
+      await record('all filters stay', everything);
+      await record('none stays, and there is no docker0', {});
+      kernel.addInterface('docker0', 'bridge', toIp('172.17.0.1'), 16);
+      await record('none stays', {});
+    }
+  expectGolden(lines.join('\n'), join(import.meta.dirname, 'remains.txt'));
 });
