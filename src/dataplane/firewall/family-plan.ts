@@ -31,12 +31,7 @@ import {
   uplinks,
 } from './rules/config.ts';
 import { bridgesLeftOpen, type DockerNeeds, dockerNeeds } from './rules/foreign/docker-needs.ts';
-import {
-  canMasquerade,
-  type KernelRules,
-  NO_RULES,
-  type VariantTables,
-} from './rules/foreign/kernel-rules.ts';
+import { canMasquerade, type KernelRules, type VariantTables } from './rules/foreign/kernel-rules.ts';
 import { withCniAccepts } from './rules/iptables/cni-accepts.ts';
 import { type FilterWanted, forwardChainRules, podChain } from './rules/iptables/iptables-filter.ts';
 import { isRawShared, type RawRules, rawRules } from './rules/iptables/iptables-raw.ts';
@@ -49,7 +44,7 @@ import {
   statelessRoutingRules,
 } from './rules/iptables/without-modules.ts';
 import { ingressFilterTables } from './rules/main/ingress-filter.ts';
-import { mainTable } from './rules/main/main-table.ts';
+import { mainTable, type TableNeeds } from './rules/main/main-table.ts';
 import { type FilteredSubnet, subnetFilterChains } from './rules/main/subnet-filter.ts';
 import { relayTables } from './rules/relay-table.ts';
 import { routingTable } from './rules/routing-table.ts';
@@ -71,9 +66,9 @@ export interface FamilyHost {
 
 export interface Reading {
   readonly rules: KernelRules;
-  /** Whether `rules` were read in this pass. If a tool has failed, they are those of an earlier pass, or NO_RULES. */
-  readonly isCurrent: boolean;
-  /** Whether the main table must keep flannel's masquerade chain: it has that chain, and `rules` are still NO_RULES. */
+  /** If a tool has failed, `rules` are `outdated`, from an earlier pass, or else `unread` and empty. */
+  readonly state: 'current' | 'outdated' | 'unread';
+  /** Whether the main table must keep flannel's masquerade chain: it has that chain, and `rules` are unread. */
   readonly keepsMasquerade: boolean;
   /** The chains of nftables, read only for a plan that needs them. Null if nft has never listed them. */
   readonly nativeChains?: readonly NftChain[] | null;
@@ -134,13 +129,16 @@ export function planFamily(
   f: Family,
   config: FirewallConfig,
   host: FamilyHost,
-  { rules: present, isCurrent, keepsMasquerade, nativeChains }: Reading,
+  { rules: present, state, keepsMasquerade, nativeChains }: Reading,
 ): FamilyPlan {
   const { interfaces } = host;
   const family = partOf(config, f);
+  const isCurrent = state === 'current';
   const observed = { ...host.observed, ...(isCurrent && observe(config, family, host, present)) };
-  const closesSubnet = host.forwardingBy !== 'others' || observed.closed !== undefined;
-  const needs = dockerNeeds(config, family, present, closesSubnet || present === NO_RULES);
+
+  // Unread rules may open the containers to any sender, so the subnet is closed then too.
+  const hasTurnedForwardingOn = host.forwardingBy !== 'others' || observed.closed !== undefined;
+  const needs = dockerNeeds(config, family, present, hasTurnedForwardingOn || state === 'unread');
   const dockerBridges = bridgesBehindPolicy(observed.docker, config.engine, present);
 
   const pods = podBridges(config, family, interfaces, present);
@@ -161,17 +159,6 @@ export function planFamily(
     lacksIptablesNat: keepsMasquerade || !canMasquerade(present.tables),
   };
 
-  // Docker may still have the subnet from an earlier cluster, which the ingress filter does not cover.
-  const earlier = host.filtered?.filter(({ subnet }) => !containerSubnets(family).includes(subnet)) ?? [];
-  const withTable = (variant: Variant): MainVariant => ({
-    ...variant,
-    get table() {
-      const table = mainTable(variant.config, partOf(variant.config, f), tableNeeds);
-      return { ...table, chains: [...table.chains, ...subnetFilterChains(earlier)] };
-    },
-  });
-  const [whole, ...reduced] = variantsOf(config);
-
   return {
     config,
     family,
@@ -182,7 +169,7 @@ export function planFamily(
     podBridges: pods,
     needsNativeChains: gateway.needsNativeChains,
     zones: observed.baseline && routingZones(f, interfaces, present, observed.baseline, dockerBridges),
-    main: [withTable(whole), ...reduced.map(withTable)],
+    main: mainVariants(config, family, tableNeeds, host.filtered ?? []),
     closed: ingressFilterTables(f, bridgesLeftOpen(present)),
     relay: relayTables(family),
     traffic: trafficTables(config, family),
@@ -191,6 +178,26 @@ export function planFamily(
       ...(isCurrent ? missingRules(observed.docker, config.engine, present) : []),
     ],
   };
+}
+
+/** The main table, then its variants. */
+function mainVariants(
+  config: FirewallConfig,
+  family: FirewallFamily,
+  needs: TableNeeds,
+  filtered: readonly FilteredSubnet[],
+): FamilyPlan['main'] {
+  // Docker may still have the subnet from an earlier cluster, which the ingress filter does not cover.
+  const earlier = filtered.filter(({ subnet }) => !containerSubnets(family).includes(subnet));
+  const withTable = (variant: Variant): MainVariant => ({
+    ...variant,
+    get table() {
+      const table = mainTable(variant.config, partOf(variant.config, familyOf(family)), needs);
+      return { ...table, chains: [...table.chains, ...subnetFilterChains(earlier)] };
+    },
+  });
+  const [whole, ...reduced] = variantsOf(config);
+  return [withTable(whole), ...reduced.map(withTable)];
 }
 
 /**

@@ -66,6 +66,10 @@ export class FamilyDrivers {
     return this.#lastRead;
   }
 
+  get hasRead(): boolean {
+    return this.#lastRead !== NO_RULES;
+  }
+
   /** Checks the tools. Throws TsflannelError if nft does not work, or if this host needs an iptables that does not. */
   async check(): Promise<void> {
     const checks = [output(this.#exec, LIST_TABLES), this.iptables.read()];

@@ -46,7 +46,7 @@ function planFor({ config = CONFIG, host, tables, reading }: Situation = {}): Fa
     4,
     config,
     { ...HOST, ...host },
-    { rules, isCurrent: true, keepsMasquerade: false, ...reading },
+    { rules, state: 'current', keepsMasquerade: false, ...reading },
   );
 }
 
@@ -71,13 +71,13 @@ describe('planFamily', () => {
   test('closes the containers of such a host while its rules have never been read', () => {
     const plan = planFor({
       host: { forwardingBy: 'others' },
-      reading: { rules: NO_RULES, isCurrent: false },
+      reading: { state: 'unread' },
     });
     expect(chainsOf(plan)).toContain('tsf-ingress');
   });
 
   test('records no baseline from an outdated reading', () => {
-    expect(planFor({ reading: { isCurrent: false } }).observed).toEqual(HOST.observed);
+    expect(planFor({ reading: { state: 'outdated' } }).observed).toEqual(HOST.observed);
   });
 
   test('routes for a tunnel that appears after the baseline', () => {
