@@ -1,7 +1,7 @@
 // Prints the bill of materials (CycloneDX, JSON) of an installed package: node deploy/release/sbom.mjs DIR NODE-VERSION.
 // The same package always gives the same bytes.
 import { execFileSync } from 'node:child_process';
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { PAGE_PACKAGES } from '../build/page-packages.mjs';
 
@@ -62,6 +62,6 @@ function levelDbVersion() {
 
 /** A UUID that follows from the content, where npm's is random. */
 function serialNumberOf(content) {
-  const hash = createHash('sha256').update(JSON.stringify(content)).digest('hex');
+  const hash = hash('sha256', JSON.stringify(content));
   return `urn:uuid:${hash.replace(/^(.{8})(.{4}).(.{3}).(.{3})(.{12}).*/, '$1-$2-8$3-8$4-$5')}`;
 }

@@ -68,8 +68,10 @@ function trackPeers(replica: ReplicaState, leader: LeaderRole): void {
   for (const id of leader.peers.keys()) if (!ids.has(id)) leader.peers.delete(id);
 
   for (const id of ids) {
-    const peer = leader.peers.get(id) ?? new Progress(toLogIndex(log.lastIndex + 1), options, now);
-    leader.peers.set(id, peer);
+    const peer = leader.peers.getOrInsertComputed(
+      id,
+      () => new Progress(toLogIndex(log.lastIndex + 1), options, now),
+    );
 
     if (isVoter(log.configuration, id)) {
       // A promoted learner is part of the quorum at once, so its next heartbeat cannot wait.

@@ -46,7 +46,7 @@ export function nextMembership(input: AutopilotInput): Membership | null {
   const voters = new Set(nextVoters(input, kept, members));
   const membership = {
     voters: [...voters].sort(ascending),
-    learners: [...members].filter((id) => !voters.has(id)).sort(ascending),
+    learners: [...members.difference(voters)].sort(ascending),
   };
   const isInForce =
     sameIds(membership.voters, configuration.voters) && sameIds(membership.learners, configuration.learners);

@@ -2,7 +2,7 @@
  * Decides when to take a snapshot, and makes it without blocking the event loop: the state machine yields one piece per
  * turn of the loop, and messages and writes continue in between.
  */
-import { createHash } from 'node:crypto';
+import { createHash, hash } from 'node:crypto';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { entryBytes } from '../core/log.ts';
 import type { Entry, Snapshot, SnapshotMeta } from '../core/types.ts';
@@ -77,7 +77,7 @@ export class SnapshotPolicy {
 
 /** SHA-256 in the form that the core expects. */
 export function sha256(data: Uint8Array): Uint8Array {
-  return createHash('sha256').update(data).digest();
+  return hash('sha256', data, 'buffer');
 }
 
 /**

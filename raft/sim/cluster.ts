@@ -89,7 +89,7 @@ export class SimulatedCluster {
 
   /** The total number of inputs that the Raft cores of all replicas have handled. */
   get steps(): number {
-    return [...this.replicas.values()].reduce((sum, replica) => sum + replica.steps, 0);
+    return this.replicas.values().reduce((sum, replica) => sum + replica.steps, 0);
   }
 
   get up(): SimulatedReplica[] {

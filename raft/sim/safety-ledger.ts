@@ -5,7 +5,7 @@
  *
  * A log prefix is identified by a rolling hash, so equal hashes mean equal logs.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
 import {
   assertNever,
@@ -55,11 +55,7 @@ const contents = new WeakMap<Entry, number>();
 
 /** Returns the log prefix that results from appending `entry` to `previous`. */
 export function extend(previous: Prefix, entry: Entry): Prefix {
-  let content = contents.get(entry);
-  if (content === undefined) {
-    content = contentHash(entry);
-    contents.set(entry, content);
-  }
+  const content = contents.getOrInsertComputed(entry, contentHash);
   let hash = Math.imul(previous.hash ^ content, 0x85ebca6b) ^ entry.term;
   hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35) + entry.index;
   return { term: entry.term, index: entry.index, hash: (hash ^ (hash >>> 16)) >>> 0 };
@@ -158,8 +154,7 @@ export class SafetyLedger {
   }
 
   stateVote(voter: ReplicaId, term: Term, candidate: ReplicaId): void {
-    const votes = this.#votes.get(term) ?? new Map<ReplicaId, ReplicaId>();
-    this.#votes.set(term, votes);
+    const votes = this.#votes.getOrInsert(term, new Map());
     const known = votes.get(voter) ?? candidate;
     check(known === candidate, 'one vote a term', () => {
       return `replica ${voter} voted for ${known} and for ${candidate} in term ${term}`;
@@ -168,8 +163,7 @@ export class SafetyLedger {
   }
 
   stateDurable(replica: ReplicaId, term: Term, last: LogIndex): void {
-    const reached = this.#durable.get(term) ?? new Map<ReplicaId, number>();
-    this.#durable.set(term, reached);
+    const reached = this.#durable.getOrInsert(term, new Map());
     reached.set(replica, Math.max(last, reached.get(replica) ?? 0));
   }
 
@@ -191,7 +185,7 @@ export class SafetyLedger {
     check(JSON.stringify(configuration) === expected, 'snapshot carries its configuration', () => {
       return `replica ${replica} has ${JSON.stringify(configuration)} in its snapshot at ${last.index}, not ${expected}`;
     });
-    const digest = createHash('sha256').update(snapshot.data).digest('hex');
+    const digest = hash('sha256', snapshot.data);
     const known = this.#snapshots.get(last.index) ?? digest;
     check(
       known === digest,

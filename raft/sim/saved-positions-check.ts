@@ -62,8 +62,7 @@ export class SavedPositionsCheck {
     const { writeSequence } = disk.position;
     this.#writes.set(id, writeSequence);
     const hasNews = writeSequence > before && this.#reachesLeader(owner);
-    const contacts = this.#contacts.get(id) ?? new Map<ReplicaId, Contact>();
-    this.#contacts.set(id, contacts);
+    const contacts = this.#contacts.getOrInsert(id, new Map());
     for (const peer of this.#cluster.up) {
       if (peer !== owner) this.#updateContact(contacts, owner, peer, hasNews && bothVote(owner, peer));
     }

@@ -102,8 +102,9 @@ export function configurationBytes(configuration: Configuration): number {
 const encodedConfigurations = new WeakMap<Configuration, Uint8Array>();
 
 export function encodeConfiguration(to: ByteWriter, configuration: Configuration): void {
-  const bytes = encodedConfigurations.get(configuration) ?? encodeReplicaLists(configuration);
-  encodedConfigurations.set(configuration, bytes);
+  const bytes = encodedConfigurations.getOrInsertComputed(configuration, () =>
+    encodeReplicaLists(configuration),
+  );
   to.raw(bytes);
 }
 

@@ -6,7 +6,7 @@
  * The subdirectory's name contains a digest of the fence file (fence.ts), which every successful start rewrites. So
  * the links of an interrupted start are used only if the database has not been used since, by any version.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { copyFile, link, mkdir, open, readdir, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { syncDirectory } from './directory.ts';
@@ -26,7 +26,7 @@ export class OriginalFiles {
   /** `fence` is the content of the fence file before the database is opened. */
   constructor(directory: string, fence: Uint8Array) {
     this.#directory = directory;
-    this.#name = PREFIX + createHash('sha256').update(fence).digest('hex').slice(0, 16);
+    this.#name = PREFIX + hash('sha256', fence).slice(0, 16);
     this.#path = join(directory, this.#name);
     this.#incomplete = join(directory, INCOMPLETE);
   }

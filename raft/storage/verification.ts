@@ -3,7 +3,7 @@
  * the digest of the snapshot, no unknown records, and no missing newest writes (fence.ts). Pure; repairs nothing. A
  * StorageDamagedError tells what is wrong and where.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { type Entry, type EntryId, InvariantError, type Snapshot } from '../core/types.ts';
 import { DecodeError } from './bytes.ts';
 import { decodeFence, type FenceSlot, verifyFence } from './fence.ts';
@@ -182,7 +182,7 @@ function verifySnapshot(
     chunks.reduce((sum, chunk) => sum + chunk.length, 0) === record.length;
   if (!whole) throw new DecodeError('the snapshot is not complete');
   const data = Buffer.concat(chunks);
-  if (!createHash('sha256').update(data).digest().equals(record.sha256)) {
+  if (!hash('sha256', data, 'buffer').equals(record.sha256)) {
     throw new DecodeError('the snapshot does not match its digest');
   }
   const meta = { last: record.last, configuration: record.configuration };

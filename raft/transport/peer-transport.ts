@@ -459,7 +459,7 @@ export class PeerTransport implements Transport {
    * return.
    */
   #isPeerAddress(address: string): boolean {
-    return [...this.#links.keys()].some((peer) => this.#datagrams.status(peer).address?.address === address);
+    return this.#links.keys().some((peer) => this.#datagrams.status(peer).address?.address === address);
   }
 
   #planTick(): void {

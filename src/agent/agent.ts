@@ -37,7 +37,8 @@ import { Readiness } from './readiness.ts';
 export class Agent implements RunningAgent {
   /** Resolves as soon as Docker may start: `--detach` and systemd wait for it. */
   readonly ready: Promise<void>;
-  readonly stopped: Promise<ExitCode>;
+  readonly #stop = Promise.withResolvers<ExitCode>();
+  readonly stopped: Promise<ExitCode> = this.#stop.promise;
   readonly network: HostNetwork;
   readonly cluster: ClusterMember;
   readonly extras: RunningExtras;
@@ -49,7 +50,6 @@ export class Agent implements RunningAgent {
   readonly #runner: ExtraRunner;
   #statusWatch: StatusWatch | null = null;
   #services: 'waiting' | 'starting' | 'started' = 'waiting';
-  #markStopped: (code: ExitCode) => void = () => undefined;
   #stopping: Promise<void> | null = null;
 
   /**
@@ -89,12 +89,9 @@ export class Agent implements RunningAgent {
     const { dataDir, log } = resources.start;
     this.log = log;
     this.ready = this.#readiness.reached;
-    this.stopped = new Promise((resolve, reject) => {
-      this.#markStopped = resolve;
-      const { signal } = resources.disqualification;
-      if (signal.aborted) reject(signal.reason);
-      else signal.addEventListener('abort', () => reject(signal.reason), { once: true });
-    });
+    const { signal } = resources.disqualification;
+    if (signal.aborted) this.#stop.reject(signal.reason);
+    else signal.addEventListener('abort', () => this.#stop.reject(signal.reason), { once: true });
     this.stopped.catch(() => undefined); // a rejection before the caller waits would end the process
 
     this.#runner = new ExtraRunner(this, resources, (error) => {
@@ -148,7 +145,7 @@ export class Agent implements RunningAgent {
     void this.#statusWatch?.close();
     this.#stopping ??= this.#parts.close().finally(() => {
       this.#readiness.stop();
-      this.#markStopped(EXIT.ok);
+      this.#stop.resolve(EXIT.ok);
     });
     await this.#stopping;
   }

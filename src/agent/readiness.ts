@@ -13,16 +13,11 @@ const GONE_WAIT_MS = 3_000;
 const INTERFACE_WAIT_MS = 15_000;
 
 export class Readiness {
+  readonly #outcome = Promise.withResolvers<void>();
   /** Resolves when the agent is ready, and rejects if the agent stops before. */
-  readonly reached: Promise<void>;
-  #resolve: () => void = () => undefined;
-  #reject: (error: Error) => void = () => undefined;
+  readonly reached: Promise<void> = this.#outcome.promise;
 
   constructor() {
-    this.reached = new Promise((resolve, reject) => {
-      this.#resolve = resolve;
-      this.#reject = reject;
-    });
     this.reached.catch(() => undefined); // a rejection before the caller waits would end the process
   }
 
@@ -33,7 +28,7 @@ export class Readiness {
    */
   check(isSetUp: boolean, leaseError: UserError | null): boolean {
     const isReady = isSetUp || leaseError?.code === DISPLACED;
-    if (isReady) this.#resolve();
+    if (isReady) this.#outcome.resolve();
     return isReady;
   }
 
@@ -47,7 +42,7 @@ export class Readiness {
     const timer = setInterval(() => {
       waitedMs += GONE_WAIT_MS;
       const isOverdue = network.watcher.isGone || waitedMs >= INTERFACE_WAIT_MS;
-      if (isOverdue && mayStartWithoutInterface(network)) this.#resolve();
+      if (isOverdue && mayStartWithoutInterface(network)) this.#outcome.resolve();
     }, GONE_WAIT_MS);
     const stopTimer = (): void => clearInterval(timer);
     this.reached.then(stopTimer, stopTimer);
@@ -55,7 +50,7 @@ export class Readiness {
 
   /** Rejects `reached`, unless the agent was ready. */
   stop(error: Error = new TsflannelError(stoppedEarly())): void {
-    this.#reject(error);
+    this.#outcome.reject(error);
   }
 }
 

@@ -6,7 +6,7 @@
 import { request as httpRequest, type IncomingMessage } from 'node:http';
 import { dirname, join } from 'node:path';
 import { RUN_DIR_BYTES_MAX } from '../config/path-limits.ts';
-import { EXIT, TsflannelError } from '../lib/errors.ts';
+import { EXIT, isSystemError, TsflannelError } from '../lib/errors.ts';
 import { accepts, looseObject, type Parser } from '../lib/text/strict-json.ts';
 import {
   type Answer,
@@ -60,7 +60,7 @@ async function post(socketPath: string, request: Request, signal: AbortSignal): 
 }
 
 function unreachable(socketPath: string, error: unknown): TsflannelError {
-  const code = error instanceof Error && 'code' in error ? error.code : undefined;
+  const code = isSystemError(error) ? error.code : undefined;
   switch (code) {
     case 'ENOENT':
     case 'ENOTDIR':

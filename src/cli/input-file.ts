@@ -3,7 +3,7 @@ import { createReadStream } from 'node:fs';
 import type { Readable } from 'node:stream';
 import { decodeText } from '../config/user-input.ts';
 import { readBounded } from '../lib/async/read-bounded.ts';
-import { EXIT, systemReason, TsflannelError, type UserError } from '../lib/errors.ts';
+import { EXIT, isSystemError, systemReason, TsflannelError, type UserError } from '../lib/errors.ts';
 
 export async function readInputFile(path: string, bytesMax: number): Promise<string> {
   return decodeText(await readInputBytes(path, bytesMax));
@@ -26,8 +26,7 @@ async function readStream(stream: Readable, name: string, bytesMax: number): Pro
 }
 
 function unreadable(name: string, cause: unknown): TsflannelError {
-  const code = cause instanceof Error && 'code' in cause ? cause.code : undefined;
-  const reason = code === 'ENOENT' ? 'the file does not exist' : systemReason(cause);
+  const reason = isSystemError(cause, 'ENOENT') ? 'the file does not exist' : systemReason(cause);
   return TsflannelError.of(
     'unreadable-input',
     EXIT.usage,

@@ -11,7 +11,7 @@ import { readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { BOND_MACS_MAX } from '../config/limits.ts';
 import { type Serial, serial } from '../lib/async/serial.ts';
-import { EXIT, TsflannelError } from '../lib/errors.ts';
+import { EXIT, isSystemError, TsflannelError } from '../lib/errors.ts';
 import { writeFileAtomic } from '../lib/files/atomic-file.ts';
 import { parseMac } from '../lib/net/mac.ts';
 import {
@@ -175,8 +175,7 @@ export async function changeMembership(
   dataDir: string,
   change: (membership: Membership) => Membership,
 ): Promise<void> {
-  const enqueue = changeQueues.get(dataDir) ?? serial();
-  changeQueues.set(dataDir, enqueue);
+  const enqueue = changeQueues.getOrInsertComputed(dataDir, serial);
   await enqueue(async () => {
     const file = await loadClusterFile(dataDir);
     if (file?.state === 'member') await saveClusterFile(dataDir, change(file));
@@ -226,7 +225,7 @@ async function readIfThere(path: string): Promise<string | null> {
   try {
     return await readFile(path, 'utf8');
   } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return null;
+    if (isSystemError(error, 'ENOENT')) return null;
     throw error;
   }
 }

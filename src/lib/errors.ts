@@ -60,8 +60,16 @@ export function orThrow<T extends { readonly ok: true }>(
   return result;
 }
 
+export type SystemError = NodeJS.ErrnoException & { readonly code: string };
+
 export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
+}
+
+/** Whether an error has a code, as those of system calls do. With `codes`, it must be one of them. */
+export function isSystemError(error: unknown, ...codes: readonly string[]): error is SystemError {
+  if (!(error instanceof Error && 'code' in error && typeof error.code === 'string')) return false;
+  return codes.length === 0 || codes.includes(error.code);
 }
 
 /** The message of a system error, without the code, the call and the names of temporary files. */

@@ -5,6 +5,7 @@
 import { once } from 'node:events';
 import { createServer, type RequestListener } from 'node:http';
 import type { ListenOptions } from 'node:net';
+import { isSystemError, messageOf } from './errors.ts';
 
 /** The time in which a request has to arrive. It does not limit the time for the answer. */
 const RECEIVE_TIMEOUT_MS = 5_000;
@@ -46,6 +47,5 @@ export async function serveHttp(
 
 /** Why `serveHttp` could not listen on a TCP port, for a message. */
 export function listenFailure(cause: unknown): string {
-  if (!(cause instanceof Error)) return String(cause);
-  return 'code' in cause && cause.code === 'EADDRINUSE' ? 'the port is in use' : cause.message;
+  return isSystemError(cause, 'EADDRINUSE') ? 'the port is in use' : messageOf(cause);
 }

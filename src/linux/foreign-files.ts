@@ -5,6 +5,7 @@
 import { readFileSync } from 'node:fs';
 import { lstat, readdir, readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
+import { isSystemError } from '../lib/errors.ts';
 
 /** The size limit of a file. The largest that are read hold firewall rules. */
 const FILE_BYTES_MAX: number = 256 << 10;
@@ -56,7 +57,7 @@ async function orNull<T>(read: () => Promise<T | null>): Promise<T | null> {
   try {
     return await read();
   } catch (error) {
-    if (error instanceof Error && 'code' in error) return null;
+    if (isSystemError(error)) return null;
     throw error;
   }
 }

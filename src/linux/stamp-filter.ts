@@ -30,7 +30,7 @@ const ONLY_KEY = new Uint8Array(4);
 
 /** Loads and owns the filter. The constructor and the methods throw a BpfError or a KernelError. */
 export class StampFilter {
-  readonly #opened: Disposable[] = [];
+  readonly #opened = new DisposableStack();
   readonly #counter: BpfMap;
   readonly #program: BpfProgram;
   readonly #netlink: NetlinkHandle;
@@ -39,21 +39,19 @@ export class StampFilter {
   readonly #attached = new Map<number, AsyncDisposable | null>();
 
   constructor(supportsTcx: typeof hasTcx = hasTcx) {
-    const own = <T extends Disposable>(opened: T): T => {
-      this.#opened.push(opened);
-      return opened;
-    };
     const single = { keyBytes: ONLY_KEY.length, valueBytes: 4, entries: 1 };
     try {
-      this.#counter = own(new BpfMap({ name: 'tsfl_drops', type: 'array', ...single }));
-      const slot = own(new BpfMap({ name: 'tsfl_dropper', type: 'programArray', ...single }));
+      this.#counter = this.#opened.use(new BpfMap({ name: 'tsfl_drops', type: 'array', ...single }));
+      const slot = this.#opened.use(new BpfMap({ name: 'tsfl_dropper', type: 'programArray', ...single }));
       const hook = 'trafficControl';
       using dropper = new BpfProgram({ name: 'tsfl_drop', hook, code: countAndDrop(this.#counter.fd) });
       slot.update(ONLY_KEY, new Uint8Array(Uint32Array.of(dropper.fd).buffer));
-      this.#program = own(new BpfProgram({ name: 'tsfl_stamp', hook, code: checkStamp(slot.fd) }));
+      this.#program = this.#opened.use(
+        new BpfProgram({ name: 'tsfl_stamp', hook, code: checkStamp(slot.fd) }),
+      );
       this.#netlink = new NetlinkHandle();
     } catch (error) {
-      this.#unload();
+      this.#opened.dispose();
       throw error;
     }
     this.#hasTcx = supportsTcx;
@@ -83,7 +81,7 @@ export class StampFilter {
 
   async close(): Promise<void> {
     // Unload first, so that a tc filter that cannot be removed drops nothing.
-    this.#unload();
+    this.#opened.dispose();
     try {
       await this.attachTo([]);
     } finally {
@@ -109,10 +107,6 @@ export class StampFilter {
     const link = this.#attached.get(index);
     this.#attached.delete(index);
     await (link ? link[Symbol.asyncDispose]() : removeFilters(this.#netlink, index));
-  }
-
-  #unload(): void {
-    for (const opened of this.#opened.splice(0)) opened[Symbol.dispose]();
   }
 }
 

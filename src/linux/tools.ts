@@ -3,6 +3,7 @@ import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { promisify } from 'node:util';
+import { isSystemError } from '../lib/errors.ts';
 
 /** Where Node looks for a tool if PATH is not set. */
 const DEFAULT_PATH = '/usr/bin:/bin';
@@ -47,10 +48,9 @@ export async function runTool(
  * missing tool from a non-executable one: both give EACCES if PATH has a directory that this user cannot search.
  */
 export function whyUnavailable(tool: string, error: unknown): ToolUnavailable | null {
-  const code = error instanceof Error && 'code' in error ? error.code : undefined;
-  if (code !== 'ENOENT' && code !== 'ENOTDIR' && code !== 'EACCES') return null;
+  if (!isSystemError(error, 'ENOENT', 'ENOTDIR', 'EACCES')) return null;
   const file = findTool(tool, process.env['PATH'] ?? DEFAULT_PATH);
-  return file === null || code === 'EACCES' ? new ToolUnavailable(tool, file, error) : null;
+  return file === null || error.code === 'EACCES' ? new ToolUnavailable(tool, file, error) : null;
 }
 
 /** The first file of this name in the directories of a PATH, executable or not. */

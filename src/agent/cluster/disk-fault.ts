@@ -1,5 +1,5 @@
 /** Recognises the errors of a full, read-only or broken disk. disk-recovery.ts keeps a member running through them. */
-import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, isSystemError, TsflannelError } from '../../lib/errors.ts';
 
 /** The disk errors, each with its errno code and libc's message for it. LevelDB reports only the message. */
 const FAULTS = [
@@ -42,7 +42,6 @@ export async function onDisk<T>(directory: string, work: Promise<T>): Promise<T>
 
 export function diskFault(error: unknown): DiskFault | null {
   if (!(error instanceof Error)) return null;
-  const code = 'code' in error ? error.code : undefined;
-  const fault = FAULTS.find((one) => one.code === code || error.message.includes(one.words));
+  const fault = FAULTS.find((one) => isSystemError(error, one.code) || error.message.includes(one.words));
   return fault === undefined ? diskFault(error.cause) : new DiskFault(fault.reason);
 }

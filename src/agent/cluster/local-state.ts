@@ -27,6 +27,6 @@ export function nodeRef(replica: Replica | null, nodeId: NodeId): NodeRef {
 function formerName({ leases, history }: ClusterState, nodeId: NodeId): string | null {
   const last = history.tenures.findLast((period) => period.nodeId === nodeId && period.name !== null);
   if (last !== undefined) return last.name;
-  const lease = [...leases.values()].find((one) => one.nodeId === nodeId);
+  const lease = leases.values().find((one) => one.nodeId === nodeId);
   return lease === undefined ? null : awaitedAddress(lease);
 }

@@ -25,7 +25,14 @@ import {
 } from '../../api/protocol.ts';
 import { UnconfirmedError, withUnknownOutcome } from '../../api/unknown-outcome.ts';
 import { deadline } from '../../lib/async/deadline.ts';
-import { EXIT, messageOf, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
+import {
+  EXIT,
+  isSystemError,
+  messageOf,
+  TsflannelError,
+  type UserError,
+  userError,
+} from '../../lib/errors.ts';
 import { type HttpServer, serveHttp } from '../../lib/http-server.ts';
 import type { Log } from '../../lib/logging/log.ts';
 import { DecodeError } from '../../lib/text/strict-json.ts';
@@ -58,8 +65,8 @@ async function unlinkAndClose(path: string, server: HttpServer): Promise<void> {
 }
 
 async function removeStaleSocket(path: string): Promise<void> {
-  const found = await lstat(path).catch((error: NodeJS.ErrnoException) => {
-    if (error.code !== 'ENOENT') throw error;
+  const found = await lstat(path).catch((error: unknown) => {
+    if (!isSystemError(error, 'ENOENT')) throw error;
   });
   if (found === undefined) return;
   if (!found.isSocket()) {

@@ -3,7 +3,7 @@
  * `LinkMTU` to the backend data. flanneld erases that field when a node goes back to it, so the field also tells which
  * program a node runs. Pure.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { type Lease, toClusterTime, type VxlanData } from '../../cluster/state/leases/lease.ts';
 import type { NodeLease } from '../../cluster/state/leases/node-record.ts';
 import { type NodeId, toNodeId } from '../../cluster/state/members/node-id.ts';
@@ -79,7 +79,7 @@ function numberIfValid(value: unknown): number | undefined {
 
 /** Derives a node id from a Node's name. The uid would not do: the id marks the node's devices, which outlive a Node object. */
 export function nodeIdOfName(name: string): NodeId {
-  return toNodeId(createHash('sha256').update(name).digest('hex').slice(0, 32));
+  return toNodeId(hash('sha256', name).slice(0, 32));
 }
 
 /** Reads a Node's lease from its podCIDRs and annotations. Throws DecodeError for an unusable Node, with a clause for users. */

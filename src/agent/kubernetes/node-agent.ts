@@ -31,7 +31,8 @@ const BLOCKED_CHECK_MS = 1_000;
 
 export class NodeAgent implements Running<Ready> {
   readonly ready: Promise<Ready>;
-  readonly stopped: Promise<ExitCode>;
+  readonly #stop = Promise.withResolvers<ExitCode>();
+  readonly stopped: Promise<ExitCode> = this.#stop.promise;
   readonly #cleanup: Cleanup;
   readonly #readiness = new Readiness();
   readonly #network: HostNetwork;
@@ -39,7 +40,6 @@ export class NodeAgent implements Running<Ready> {
   readonly #checks: NodeChecks;
   readonly #reports: NodeReports;
   #healthPort: HealthPort | null = null;
-  #markStopped: (code: ExitCode) => void = () => undefined;
   #stopping: Promise<void> | null = null;
 
   /**
@@ -91,9 +91,6 @@ export class NodeAgent implements Running<Ready> {
       isReady: () => this.#isReady(),
       healthPortProblems: () => this.#healthPort?.problems ?? [],
     });
-    this.stopped = new Promise((resolve) => {
-      this.#markStopped = resolve;
-    });
     this.ready = this.#readiness.reached.then(async () => {
       if (settings.setsNetworkCondition) source.announceNetworkUp();
       const { node, lease } = await this.#reports.state();
@@ -114,7 +111,7 @@ export class NodeAgent implements Running<Ready> {
   async stop(): Promise<void> {
     this.#stopping ??= this.#cleanup.run().finally(() => {
       this.#readiness.stop();
-      this.#markStopped(EXIT.ok);
+      this.#stop.resolve(EXIT.ok);
     });
     await this.#stopping;
   }

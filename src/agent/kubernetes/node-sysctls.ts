@@ -9,6 +9,7 @@ import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { hasManyHosts } from '../../dataplane/firewall/drivers/kernel-settings.ts';
 import { type FirewallConfig, familyOf } from '../../dataplane/firewall/rules/config.ts';
+import { isSystemError } from '../../lib/errors.ts';
 import { FORWARDING, LIMITS_FOR_MANY_HOSTS, SYSCTL_KEY, type Sysctls } from '../../linux/proc/sysctl.ts';
 import type { System } from '../../linux/system.ts';
 
@@ -28,7 +29,7 @@ export async function withoutReadOnlySysctls(system: System): Promise<System> {
 export function hasReadOnlySysctls({ root }: System): Promise<boolean> {
   return access(join(root, '/proc/sys', FORWARDING[4]), constants.W_OK).then(
     () => false,
-    (error: NodeJS.ErrnoException) => error.code === 'EROFS',
+    (error: unknown) => isSystemError(error, 'EROFS'),
   );
 }
 

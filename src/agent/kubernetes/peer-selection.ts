@@ -54,9 +54,7 @@ export class PeerSelector {
   }
 
   #parse(node: KubeNode): NodeLease | SkippedNode {
-    const parsed = this.#parsed.get(node) ?? leaseOrReason(node, this.#config);
-    this.#parsed.set(node, parsed);
-    return parsed;
+    return this.#parsed.getOrInsertComputed(node, () => leaseOrReason(node, this.#config));
   }
 }
 

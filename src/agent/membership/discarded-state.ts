@@ -9,6 +9,7 @@ import { readLeaseCache, writeLeaseCache } from '../../cluster/state/leases/leas
 import { encodeSnapshotFile, type SnapshotFile } from '../../cluster/state/snapshot-file.ts';
 import { ClusterStateMachine } from '../../cluster/state/state-machine.ts';
 import { afterDowntime } from '../../cluster/time/downtime.ts';
+import { isSystemError } from '../../lib/errors.ts';
 import { writeFileAtomic } from '../../lib/files/atomic-file.ts';
 import type { StartOptions } from '../control/local-api.ts';
 import { loadClock } from './clock-file.ts';
@@ -81,7 +82,7 @@ export async function keepUnreadableDatabase(
     await rename(database, aside);
     log.warn('database-quarantined', `The unreadable database is kept in ${aside}.`);
   } catch (err) {
-    if ((err as NodeJS.ErrnoException).code === 'ENOENT') return;
+    if (isSystemError(err, 'ENOENT')) return;
     log.warn('state-not-kept', `Cannot move ${database} aside, so the agent will delete it.`, { err });
   }
 }

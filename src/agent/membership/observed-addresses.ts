@@ -89,7 +89,7 @@ export class ObservedAddresses {
       this.#queries.set(id, old?.openedMs === session.openedMs ? old : this.#ask(id, session.openedMs));
     }
     this.#reviewQueries();
-    const hasResponse = [...this.#queries.values()].some(({ seen }) => seen !== undefined);
+    const hasResponse = this.#queries.values().some(({ seen }) => seen !== undefined);
     return hasResponse || others.length === 0 ? this.#inFamilyOf(local) : null;
   }
 

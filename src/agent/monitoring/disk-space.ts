@@ -17,8 +17,7 @@ const reads = new Map<string, Promise<DiskSpace | null>>();
 
 /** The free and total space at a path; null if the file system does not respond, or has no size, like a tmpfs without a limit. */
 export async function readDiskSpace(path: string): Promise<DiskSpace | null> {
-  const reading = reads.get(path) ?? read(path).finally(() => reads.delete(path));
-  reads.set(path, reading);
+  const reading = reads.getOrInsertComputed(path, () => read(path).finally(() => reads.delete(path)));
   return (await untilAborted(reading, deadline(WAIT_MS))) ?? null;
 }
 

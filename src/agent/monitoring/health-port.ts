@@ -6,6 +6,7 @@
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { PeriodicCheck } from '../../diagnose/periodic-check.ts';
+import { isSystemError } from '../../lib/errors.ts';
 import { type HttpServer, listenFailure } from '../../lib/http-server.ts';
 import type { Log } from '../../lib/logging/log.ts';
 import type { Ip } from '../../lib/net/ip.ts';
@@ -16,7 +17,7 @@ const CHECK_MS = 5_000;
  * The errors for an address that the host lacks. EAFNOSUPPORT is for any IPv6 address on a kernel that has booted
  * without IPv6.
  */
-const MISSING_ADDRESS: readonly unknown[] = ['EADDRNOTAVAIL', 'EAFNOSUPPORT'];
+const MISSING_ADDRESS = ['EADDRNOTAVAIL', 'EAFNOSUPPORT'];
 
 export interface HealthPortOptions extends HealthServerOptions {
   /** Whether a missing address fails the start. On a new host it is most likely mistyped. */
@@ -91,6 +92,5 @@ function causeOf(error: unknown): unknown {
 }
 
 function isAddressMissing(error: unknown): boolean {
-  const cause = causeOf(error);
-  return cause instanceof Error && 'code' in cause && MISSING_ADDRESS.includes(cause.code);
+  return isSystemError(causeOf(error), ...MISSING_ADDRESS);
 }

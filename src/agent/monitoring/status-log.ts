@@ -35,9 +35,9 @@ export class StatusLog {
 
   /** Whether a problem was too new for the last update to log it. */
   get hasUnconfirmed(): boolean {
-    return [...this.#episodes.values()].some(
-      ({ sinceMs, isLogged }) => !isLogged && this.#updatedAtMs - sinceMs < CONFIRM_MS,
-    );
+    return this.#episodes
+      .values()
+      .some(({ sinceMs, isLogged }) => !isLogged && this.#updatedAtMs - sinceMs < CONFIRM_MS);
   }
 
   /** Logs what has changed, given all present problems. `raft` is null without a running replica. */

@@ -96,7 +96,7 @@ export class OutputCheck extends PeriodicCheck {
     const isFiltered = filtered.size > 0;
     // At the first dropped probe the check runs at once, so that it ends before the path counts as down.
     if (isFiltered && !this.#wasFiltered) this.wake();
-    else if (isFiltered || this.#wasFiltered || [...current.values()].some(({ state }) => !isPathUp(state)))
+    else if (isFiltered || this.#wasFiltered || current.values().some(({ state }) => !isPathUp(state)))
       this.wake(URGENT_MS);
     this.#wasFiltered = isFiltered;
   }

@@ -6,7 +6,7 @@ import { shownProblems } from '../../api/problems/explain.ts';
 import { reachesNobody } from '../../api/status.ts';
 import type { CheckResult } from '../../diagnose/doctor/checks.ts';
 import type { HostRecord } from '../../diagnose/doctor/host-record.ts';
-import { EXIT, type ExitCode, systemReason, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, type ExitCode, isSystemError, systemReason, TsflannelError } from '../../lib/errors.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { type OptionHelp, SUBNET_FILE, switchOption, textOption } from '../options.ts';
@@ -138,7 +138,7 @@ async function writeFindings(
   try {
     await writeBundle(path, record, results);
   } catch (cause) {
-    if (!(cause instanceof Error && 'code' in cause)) throw cause;
+    if (!isSystemError(cause)) throw cause;
     throw TsflannelError.of(
       'not-written',
       EXIT.failed,

@@ -11,7 +11,7 @@ import {
   readAgentOptions,
   resolveAgentOptions,
 } from '../../config/agent-options.ts';
-import { EXIT, orThrow, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, isSystemError, orThrow, TsflannelError } from '../../lib/errors.ts';
 import { type Cidr, parseCidr } from '../../lib/net/cidr.ts';
 import { type DockerOptions, dockerOptions } from '../../runtime/startup/options.ts';
 import { parseEnvFile, readSubnetFile, SUBNET_FILE_COPY } from '../../runtime/startup/subnet-file.ts';
@@ -62,7 +62,7 @@ export async function storedOptions(dataDir: string): Promise<AgentOptions> {
 
 /** Treats EACCES as no stored options: everybody may read subnet.env, but only root the data directory. */
 function ignoreForbidden(error: unknown): Record<never, never> {
-  if (error instanceof Error && 'code' in error && error.code === 'EACCES') return {};
+  if (isSystemError(error, 'EACCES')) return {};
   throw error;
 }
 

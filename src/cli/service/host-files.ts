@@ -5,7 +5,7 @@
  * Where /usr refuses a file, a copy goes to /etc, which the other programs read first. The copy ends with its checksum,
  * by which any later release tells whether it was edited.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { readdir, readFile, rm, rmdir } from 'node:fs/promises';
 import { join, relative } from 'node:path';
@@ -102,7 +102,7 @@ function tryWrite(path: string, text: string): Promise<boolean> {
 }
 
 function sha256(text: string): string {
-  return createHash('sha256').update(text).digest('hex');
+  return hash('sha256', text);
 }
 
 /** The texts of the files below `shipped`, by their paths on the host. */

@@ -1,5 +1,5 @@
 /** The text of the unit that `service install` writes, and whether an existing unit may be replaced. Pure. */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { isCopiedUnit } from '../../migrate/copied-unit.ts';
 
 /** The unit's heading. It is part of the file format: the scripts of the Debian package look for the first words. */
@@ -33,5 +33,5 @@ function quoted(word: string): string {
 }
 
 function sha256(text: string): string {
-  return createHash('sha256').update(text).digest('hex');
+  return hash('sha256', text);
 }

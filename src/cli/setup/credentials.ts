@@ -8,7 +8,7 @@ import {
   type InitCredentials,
   parseCredentials,
 } from '../../cluster/admission/init-credentials.ts';
-import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, isSystemError, TsflannelError } from '../../lib/errors.ts';
 import type { Context } from '../context.ts';
 import { readInput, readInputFile } from '../input-file.ts';
 import { CREDENTIALS_VARIABLE } from '../options.ts';
@@ -25,8 +25,7 @@ export async function writeNewCredentials(
   try {
     await writeFile(path, `${formatCredentials(credentials)}\n`, { flag: 'wx', mode: 0o600, flush: true });
   } catch (cause) {
-    if (!(cause instanceof Error && 'code' in cause && cause.code === 'EEXIST'))
-      throw unwritable(path, cause);
+    if (!isSystemError(cause, 'EEXIST')) throw unwritable(path, cause);
     const fix = 'Choose another path, or delete the file first.';
     throw TsflannelError.of('file-exists', EXIT.conflict, `${path} already exists.`, fix);
   }

@@ -1,5 +1,5 @@
 /** `--if-needed`: decides whether `init` or `join` repeats the command that set this host up. Changes nothing. */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
@@ -41,7 +41,7 @@ export function requestOf(given: SetupArguments): SetupRequest {
   return {
     command,
     caDigest,
-    network: network === undefined ? '' : createHash('sha256').update(canonicalJson(network)).digest('hex'),
+    network: network === undefined ? '' : hash('sha256', canonicalJson(network)),
     ...(transportChoice !== undefined && { transport: transportChoice ?? '' }),
     peers: peers
       .map(({ ip }) => ip)

@@ -141,8 +141,8 @@ function mountText(mount: ContainerMount): string {
 function portChanges(service: Service, container: ComposeContainer): readonly string[] {
   const before = portTexts(container.ports, container.networks.includes('host'));
   const after = plannedPorts(service);
-  const opened = [...after].filter((port) => !before.has(port));
-  const closed = [...before].filter((port) => !after.has(port));
+  const opened = [...after.difference(before)];
+  const closed = [...before.difference(after)];
   if (opened.length === 0) return closed.length === 0 ? [] : [`no longer publish ${shortList(closed)}`];
   if (closed.length === 0) return [`newly publish ${shortList(opened)}`];
   return [`publish ${shortList(opened)} instead of ${shortList(closed)}`];

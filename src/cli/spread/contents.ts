@@ -1,6 +1,7 @@
 /** Looks at what the volumes and paths of a project hold on this host. */
 import { open, opendir, realpath, stat } from 'node:fs/promises';
 import { isAbsolute } from 'node:path';
+import { isSystemError } from '../../lib/errors.ts';
 import type { Content } from '../../runtime/containers/data-mounts.ts';
 import type { Docker, Volume } from './docker.ts';
 import type { Source } from './storage.ts';
@@ -61,7 +62,7 @@ export async function pathContent(path: string): Promise<Content> {
     if (found.isDirectory()) return await directoryContent(path);
     return found.isFile() ? await fileContent(path) : 'special';
   } catch (error) {
-    return error instanceof Error && 'code' in error && error.code === 'ENOENT' ? 'empty' : 'data';
+    return isSystemError(error, 'ENOENT') ? 'empty' : 'data';
   }
 }
 

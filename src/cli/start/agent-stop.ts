@@ -1,7 +1,7 @@
 /** Stops the agent of this host from another process. */
 import { deadline } from '../../lib/async/deadline.ts';
 import { pollUntil } from '../../lib/async/poll.ts';
-import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, isSystemError, TsflannelError } from '../../lib/errors.ts';
 import type { Context } from '../context.ts';
 import { isService } from '../service/service-manager.ts';
 import { agentPid, isAgent } from './run-directory.ts';
@@ -50,7 +50,7 @@ function terminate(pid: number): void {
   try {
     process.kill(pid, 'SIGTERM');
   } catch (error) {
-    if (!(error instanceof Error && 'code' in error && error.code === 'ESRCH')) throw error;
+    if (!isSystemError(error, 'ESRCH')) throw error;
   }
 }
 

@@ -181,18 +181,15 @@ const SIGNALS = ['SIGTERM', 'SIGINT'] as const;
 
 /** Listens for SIGTERM and SIGINT, which start a graceful stop. Gives up after STOP_MS_MAX or at a second signal. */
 class StopRequest implements Disposable {
+  readonly #overdue = Promise.withResolvers<ExitCode>();
   /** Rejects when stopping took too long. The caller then leaves the process, whatever is unfinished. */
-  readonly overdue: Promise<ExitCode>;
+  readonly overdue: Promise<ExitCode> = this.#overdue.promise;
   readonly #listener = (signal: NodeJS.Signals): void => this.#onSignal(signal);
   #signal: NodeJS.Signals | null = null;
   #react: (() => Promise<void>) | undefined;
-  #giveUp: (error: unknown) => void = () => undefined;
   #timer: NodeJS.Timeout | undefined;
 
   constructor() {
-    this.overdue = new Promise((_, reject) => {
-      this.#giveUp = reject;
-    });
     this.overdue.catch(() => undefined); // it may reject when nobody waits for it any more
     for (const signal of SIGNALS) process.on(signal, this.#listener);
   }
@@ -218,16 +215,19 @@ class StopRequest implements Disposable {
 
   #onSignal(signal: NodeJS.Signals): void {
     if (this.#signal !== null) {
-      this.#giveUp(stoppedEarly('a second signal arrived'));
+      this.#overdue.reject(stoppedEarly('a second signal arrived'));
       return;
     }
     this.#signal = signal;
-    this.#timer = setTimeout(() => this.#giveUp(stoppedEarly('shutdown took more than 5 s')), STOP_MS_MAX);
+    this.#timer = setTimeout(
+      () => this.#overdue.reject(stoppedEarly('shutdown took more than 5 s')),
+      STOP_MS_MAX,
+    );
     this.#run();
   }
 
   #run(): void {
-    this.#react?.().catch(this.#giveUp);
+    this.#react?.().catch(this.#overdue.reject);
   }
 }
 

@@ -7,6 +7,7 @@
 import {
   EXIT,
   type ExitCode,
+  isSystemError,
   messageOf,
   systemReason,
   TsflannelError,
@@ -150,7 +151,7 @@ function isWriteFault(error: NodeJS.ErrnoException | null = null): boolean {
 }
 
 function isFileError(error: unknown): error is NodeJS.ErrnoException & { readonly path: string } {
-  return error instanceof Error && 'code' in error && 'path' in error && typeof error.path === 'string';
+  return isSystemError(error) && typeof error.path === 'string';
 }
 
 function fileError(error: NodeJS.ErrnoException & { readonly path: string }): UserError {

@@ -26,7 +26,7 @@ export interface Replacement {
  */
 export function replacementFor(state: ClusterState, request: Join, seenAt: string): Replacement | null {
   if (!state.tokens.get(request.tokenId)?.ephemeral) return null;
-  const predecessor = [...state.members.values()].find(({ name }) => name === request.name);
+  const predecessor = state.members.values().find(({ name }) => name === request.name);
   if (predecessor?.ephemeral === undefined || predecessor.publicKey === request.publicKey) return null;
   const isVerified = seenAt === predecessor.address || seenAt === predecessor.localAddress;
   return { predecessor, reason: isVerified && isAt(predecessor, request) ? 'address' : 'name' };

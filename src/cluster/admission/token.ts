@@ -4,7 +4,7 @@
  * the secret.
  */
 
-import { createHash, randomBytes, X509Certificate } from 'node:crypto';
+import { hash, randomBytes, X509Certificate } from 'node:crypto';
 import { DEFAULT_PORT } from '../../config/limits.ts';
 import { type Contact, formatAddress, parseAddress, parseContact } from '../../config/user-input.ts';
 import { certificatesOf } from '../certificates/certificate-authority.ts';
@@ -108,7 +108,7 @@ function lastToken(text: string): FoundToken | undefined {
 }
 
 export function certificateDigest(der: Uint8Array): string {
-  return createHash('sha256').update(der).digest('base64url');
+  return hash('sha256', der, 'base64url');
 }
 
 /** The digests that a token may pin: those of the current CA and of the CAs before it. */

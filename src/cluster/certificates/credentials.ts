@@ -172,9 +172,7 @@ const keys = new WeakMap<X509Certificate, string>();
 
 /** The public key of a certificate; SPKI DER in base64. */
 export function keyOf(certificate: X509Certificate): string {
-  const known = keys.get(certificate);
-  if (known !== undefined) return known;
-  const key = certificate.publicKey.export({ format: 'der', type: 'spki' }).toString('base64');
-  keys.set(certificate, key);
-  return key;
+  return keys.getOrInsertComputed(certificate, ({ publicKey }) =>
+    publicKey.export({ format: 'der', type: 'spki' }).toString('base64'),
+  );
 }

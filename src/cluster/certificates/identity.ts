@@ -7,7 +7,7 @@ import { createPrivateKey, createPublicKey, generateKeyPairSync, type KeyObject 
 import { readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { TlsIdentity } from '../../../raft/index.ts';
-import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, isSystemError, TsflannelError } from '../../lib/errors.ts';
 import { writeFileAtomic } from '../../lib/files/atomic-file.ts';
 import { oneOf, openObject, string } from '../../lib/text/strict-json.ts';
 import { nodeIdOf } from '../state/members/member.ts';
@@ -46,7 +46,7 @@ export async function loadIdentity(dataDir: string): Promise<Identity | null> {
     const { privateKey } = identityFile(JSON.parse(await readFile(path, 'utf8')));
     return fromPrivateKey(createPrivateKey(privateKey));
   } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return null;
+    if (isSystemError(error, 'ENOENT')) return null;
     throw damaged(path, error);
   }
 }

@@ -55,7 +55,7 @@ export class DiskFaults {
    * still open.
    */
   get isEmpty(): boolean {
-    return ![...this.#faults.keys()].some((id) => memberByReplica(this.#replica.state, id) !== undefined);
+    return !this.#faults.keys().some((id) => memberByReplica(this.#replica.state, id) !== undefined);
   }
 
   /**

@@ -76,5 +76,5 @@ export function isNeededAtLocalAddress(
   local: Ip,
 ): boolean {
   if (config.Encryption !== undefined) return false;
-  return [...members.values()].some((one) => one.nodeId !== nodeId && inSamePrivateRange(one.address, local));
+  return members.values().some((one) => one.nodeId !== nodeId && inSamePrivateRange(one.address, local));
 }

@@ -33,7 +33,7 @@ export function epochEffects(
   const others = [...state.members.values()].filter(({ nodeId }) => nodeId !== self);
   const enforced = state.networks.filter((network) => network.policy === 'enforce' && !isRemoved(network));
   // Hosts that have yet to join after an earlier recovery have only their leases.
-  const isAlone = others.length === 0 && [...state.leases.values()].every(({ nodeId }) => nodeId === self);
+  const isAlone = others.length === 0 && state.leases.values().every(({ nodeId }) => nodeId === self);
 
   const former = formerMembersOf(state, pending);
   return {

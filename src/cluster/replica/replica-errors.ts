@@ -1,7 +1,7 @@
 /** The errors of a replica that cannot listen or has no quorum. Pure. */
 import type { Endpoint } from '../../../raft/index.ts';
 import { IF_VOTERS_ARE_LOST } from '../../api/problems/recovery-advice.ts';
-import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
+import { EXIT, isSystemError, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { type Halt, haltText } from './halt.ts';
 
 export function haltedVoterError(name: string, halt: Halt): UserError {
@@ -36,7 +36,7 @@ function noQuorumError(cause: string, advice: string): UserError {
 /** The error for a port that this host cannot listen on. */
 export function portError(bind: Endpoint, cause: unknown): TsflannelError {
   const errno = cause instanceof Error ? cause.cause : undefined;
-  const code = errno instanceof Error && 'code' in errno ? String(errno.code) : String(cause);
+  const code = isSystemError(errno) ? errno.code : String(cause);
   const reason = code === 'EADDRINUSE' ? 'address already in use' : code;
   return TsflannelError.of(
     'port-unavailable',

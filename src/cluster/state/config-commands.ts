@@ -102,7 +102,7 @@ function addressConflict(state: ClusterState, config: NetworkConfig, local: read
 }
 
 function portConflict({ members }: ClusterState, { Backend: backend }: NetworkConfig): UserError | null {
-  const member = [...members.values()].find(({ port }) => 'Port' in backend && port === backend.Port);
+  const member = members.values().find(({ port }) => 'Port' in backend && port === backend.Port);
   if (member === undefined) return null;
   return userError(
     'port-unavailable',

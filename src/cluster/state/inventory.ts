@@ -2,7 +2,7 @@
  * Short forms of the replicated state, by which two hosts compare their copies: a digest, which tells whether they differ,
  * and an inventory, which tells users how. Hosts of different versions compare them, so their inputs must not change. Pure.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { mappingText } from '../../config/ports.ts';
 import { cached } from '../../lib/collections/immutable.ts';
 import { canonicalJson } from '../../lib/text/strict-json.ts';
@@ -20,7 +20,7 @@ export interface InventoryItem {
 }
 
 export function digestOf(value: unknown): string {
-  return createHash('sha256').update(canonicalJson(value)).digest('hex').slice(0, DIGEST_LENGTH);
+  return hash('sha256', canonicalJson(value)).slice(0, DIGEST_LENGTH);
 }
 
 /** The cached digest of a record. A command replaces few records, so the digests of all others are reused. */

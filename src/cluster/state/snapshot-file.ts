@@ -7,7 +7,7 @@
  *
  * Header and state are canonical JSON.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { toTerm } from '../../../raft/core/types.ts';
 import { MEMBERS_MAX, STATE_BYTES_MAX } from '../../config/limits.ts';
 import {
@@ -97,5 +97,5 @@ function splitPart(bytes: Buffer): readonly [Buffer, Buffer] {
 }
 
 function digest(bytes: Uint8Array): Buffer {
-  return createHash('sha256').update(bytes).digest();
+  return hash('sha256', bytes, 'buffer');
 }

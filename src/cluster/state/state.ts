@@ -170,8 +170,10 @@ const byReplica = new WeakMap<ClusterState['members'], ReadonlyMap<ReplicaId, Me
 export function memberByReplica(state: ClusterState | null, id: ReplicaId): Member | undefined {
   if (state === null) return undefined;
   const { members } = state;
-  const index = byReplica.get(members) ?? new Map([...members.values()].map((one) => [one.replicaId, one]));
-  byReplica.set(members, index);
+  const index = byReplica.getOrInsertComputed(
+    members,
+    () => new Map([...members.values()].map((one) => [one.replicaId, one])),
+  );
   return index.get(id);
 }
 
@@ -185,15 +187,8 @@ const byHolder = new WeakMap<ClusterState['leases'], ReadonlyMap<NodeId, readonl
 
 /** All leases of a host: the one that it uses, and those that it is moving away from. */
 export function leasesHeldBy({ leases }: ClusterState, id: NodeId): readonly Lease[] {
-  const index = byHolder.get(leases) ?? groupByHolder(leases.values());
-  byHolder.set(leases, index);
+  const index = byHolder.getOrInsertComputed(leases, () => Map.groupBy(leases.values(), (one) => one.nodeId));
   return index.get(id) ?? [];
-}
-
-function groupByHolder(leases: Iterable<Lease>): ReadonlyMap<NodeId, readonly Lease[]> {
-  const groups = new Map<NodeId, readonly Lease[]>();
-  for (const one of leases) groups.set(one.nodeId, groups.get(one.nodeId)?.concat(one) ?? [one]);
-  return groups;
 }
 
 /** The leases that a host is moving away from. */

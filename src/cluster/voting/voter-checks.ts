@@ -135,7 +135,7 @@ export class VoterChecks {
     for (const id of this.#voters.keys()) if (!connected.includes(id)) this.#voters.delete(id);
     const isCurrent =
       this.#checked?.voters === voters && performance.now() - this.#checked.atMs < PAUSE_MS_MAX;
-    if (isCurrent && ![...this.#voters.values()].some((last) => isDue(last, REPORTED_PAUSE_MS_MAX))) return;
+    if (isCurrent && !this.#voters.values().some((last) => isDue(last, REPORTED_PAUSE_MS_MAX))) return;
     this.#start('voters', connected, connected, (attempts) => {
       const blocked = acceptingNobody(attempts);
       const before = this.blockedVoters;

@@ -3,10 +3,10 @@
  * Two hosts get a shared secret from X25519. HKDF mixes the pre-shared key in, and derives one key for each direction.
  */
 import {
-  createHash,
   createPrivateKey,
   createPublicKey,
   diffieHellman,
+  hash,
   hkdfSync,
   type KeyObject,
 } from 'node:crypto';
@@ -105,7 +105,7 @@ function direction(from: string, to: string): string {
 }
 
 function keyId(from: string, to: string): string {
-  return createHash('sha256').update(direction(from, to)).digest().toString('hex', 0, KEY_ID_BYTES);
+  return hash('sha256', direction(from, to), 'buffer').toString('hex', 0, KEY_ID_BYTES);
 }
 
 function jwkOf(publicKey: string): { kty: string; crv: string; x: string } {

@@ -72,7 +72,7 @@ export class Attachments implements AsyncDisposable {
 
   /** The index of an interface that has the programs. */
   indexOf(name: string): number | undefined {
-    return [...this.#attached.values()].find(({ target }) => target.name === name)?.target.index;
+    return this.#attached.values().find(({ target }) => target.name === name)?.target.index;
   }
 
   get skipped(): readonly SkippedInterface[] {

@@ -56,7 +56,7 @@ export interface TcpFlow {
 export class FlowCache implements Disposable {
   readonly forContainers: EntryPrograms;
   readonly forUplinks: EntryPrograms;
-  readonly #opened: Disposable[] = [];
+  readonly #opened = new DisposableStack();
   readonly #settings: BpfMap;
   readonly #workspace: BpfMap;
   readonly #flows: BpfMap;
@@ -69,7 +69,7 @@ export class FlowCache implements Disposable {
   #peerIps: ReadonlySet<Ip> = new Set();
 
   constructor() {
-    const map = (definition: MapDefinition): BpfMap => this.#own(new BpfMap(definition));
+    const map = (definition: MapDefinition): BpfMap => this.#opened.use(new BpfMap(definition));
     try {
       this.#settings = map(byNumber('tsfl_settings', 'array', 1, SETTINGS.bytes));
       this.#workspace = map(byNumber('tsfl_workspace', 'perCpuArray', 1, WORKSPACE.bytes));
@@ -187,7 +187,7 @@ export class FlowCache implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    for (const opened of this.#opened.splice(0)) opened[Symbol.dispose]();
+    this.#opened.dispose();
   }
 
   #load(family: Family, direction: Direction): void {
@@ -204,12 +204,7 @@ export class FlowCache implements Disposable {
 
   #entry(side: Side, direction: Direction): BpfProgram {
     const code = entryProgram(this.#maps, side, direction);
-    return this.#own(new BpfProgram({ name: `tsfl_${side}`, hook: 'trafficControl', code }));
-  }
-
-  #own<T extends Disposable>(opened: T): T {
-    this.#opened.push(opened);
-    return opened;
+    return this.#opened.use(new BpfProgram({ name: `tsfl_${side}`, hook: 'trafficControl', code }));
   }
 }
 

@@ -169,7 +169,7 @@ function compareDevices(devices: readonly Device[], actual: ActualState, nodeId:
   const changes = results.filter((result) => result !== null && 'action' in result);
   const conflicts = results.filter((result) => result !== null && 'holder' in result);
   const recreated = new Set(changes.flatMap((change) => deletedFirst(change) ?? []));
-  const extra = [...stale].filter((name) => !recreated.has(name));
+  const extra = [...stale.difference(recreated)];
   const notKept = [...changes.filter(({ action }) => action !== 'change'), ...conflicts];
   const kept = new Set([...wanted].filter((name) => notKept.every(({ device }) => device.name !== name)));
   return { changes, conflicts, extra, kept, recreated, deleted: new Set([...extra, ...recreated]) };

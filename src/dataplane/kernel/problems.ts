@@ -59,9 +59,7 @@ export function failureProblems(failures: readonly OpFailure[]): readonly Proble
   const groups = new Map<string, { readonly first: OpFailure; count: number }>();
   for (const failure of causes) {
     const key = `${failure.op.kind} ${failure.code}`;
-    const group = groups.get(key);
-    if (group === undefined) groups.set(key, { first: failure, count: 1 });
-    else group.count++;
+    groups.getOrInsert(key, { first: failure, count: 0 }).count++;
   }
   return [...groups.values()].map(({ first: { op, code, text }, count }) =>
     problem(code === 'EPERM' ? 'kernel-forbids' : 'kernel-refuses', {

@@ -114,11 +114,12 @@ export interface ReconcilerStats {
 }
 
 export class Reconciler implements AsyncDisposable {
+  readonly #firstSync = Promise.withResolvers<void>();
   /**
    * Resolves after the first pass that could read the kernel and try every operation. Operations that failed
    * are in `stats`.
    */
-  readonly synced: Promise<void>;
+  readonly synced: Promise<void> = this.#firstSync.promise;
   readonly #options: ReconcilerOptions;
   readonly #throttle = new TokenBucket({
     burst: EVENT_PASSES_BURST,
@@ -129,7 +130,6 @@ export class Reconciler implements AsyncDisposable {
   readonly #overrides = new RouteOverrides();
   readonly #worker: Worker;
   readonly #stopListening: () => void;
-  #resolveSynced: () => void = () => undefined;
   #desired: DesiredState | null = null;
   /** The destinations of the desired routes to peers. */
   #destinations: ReadonlySet<Cidr> = new Set();
@@ -153,9 +153,6 @@ export class Reconciler implements AsyncDisposable {
 
   constructor(options: ReconcilerOptions) {
     this.#options = options;
-    this.synced = new Promise((resolve) => {
-      this.#resolveSynced = resolve;
-    });
     this.#worker = new Worker({
       run: () => this.#startPass(),
       // The pass reports the kernel's errors, so an error here is a bug and ends the agent.
@@ -183,7 +180,7 @@ export class Reconciler implements AsyncDisposable {
       desired: this.#destinations.size,
       installed: this.#destinations.size - absent.length,
       missing: absent.filter((dst) => !overrides.has(dst)).length,
-      repaired: [...this.#repairs.byKind.values()].reduce((sum, count) => sum + count, 0),
+      repaired: this.#repairs.byKind.values().reduce((sum, count) => sum + count, 0),
       repairs: this.#repairs.byKind,
       passes: this.#passes,
       passSeconds: this.#passSeconds,
@@ -300,7 +297,7 @@ export class Reconciler implements AsyncDisposable {
     if (this.#desired !== null) this.#worker.wake(succeeded ? RESYNC_MS : this.#retryMs);
     this.#retryMs = succeeded ? RETRY_MS_MIN : Math.min(2 * this.#retryMs, RETRY_MS_MAX);
 
-    if (this.#unreachable === null) this.#resolveSynced();
+    if (this.#unreachable === null) this.#firstSync.resolve();
     this.#options.onPass?.();
     this.#surveying = this.#surveying.then(() => this.#survey());
   }
@@ -474,7 +471,7 @@ function destinationsOf({ routes }: DesiredState): ReadonlySet<Cidr> {
 }
 
 function without(all: ReadonlySet<Cidr>, absent: ReadonlySet<Cidr>): ReadonlySet<Cidr> {
-  return absent.size === 0 ? all : new Set([...all].filter((dst) => !absent.has(dst)));
+  return absent.size === 0 ? all : all.difference(absent);
 }
 
 /**

@@ -80,7 +80,7 @@ export class HostNetworks {
    * route would carry forged packets.
    */
   get routed(): ReadonlySet<string> {
-    return new Set([...this.#isolated, ...this.#inherited]);
+    return this.#isolated.union(this.#inherited);
   }
 
   /** The interfaces on which a sender cannot be told by its MAC, such as those of VPNs. */

@@ -90,8 +90,7 @@ export class ChecksumWatch implements AsyncDisposable {
 
   async #checkDevices(signal: AbortSignal): Promise<void> {
     for (const device of new Set(this.#tunnels.map((tunnel) => tunnel.device))) {
-      const asked = this.#asked.get(device) ?? new Set();
-      this.#asked.set(device, asked);
+      const asked = this.#asked.getOrInsert(device, new Set());
       if (!this.#needsTrial(device) || asked.size >= PEERS_ASKED_MAX) continue;
       const tunnels = this.#tunnels
         .filter((tunnel) => tunnel.device === device && !asked.has(tunnel.to))

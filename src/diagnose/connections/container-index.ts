@@ -122,7 +122,7 @@ export class ContainerIndex {
 
   /** The host with this name, if its agent is not responding. */
   unreachableHost(name: string | undefined): ApplicationHost | undefined {
-    return [...this.#unreachable.values()].find((host) => host.name === name);
+    return this.#unreachable.values().find((host) => host.name === name);
   }
 
   #holdersOf({ name, scope, qualifier }: Reading): readonly Container[] {
@@ -252,9 +252,9 @@ export class ContainerIndex {
     const isMeant = (name: string, network: string): boolean =>
       readings.some((each) => each.name === name && ['', network.toLowerCase()].includes(each.qualifier)) &&
       (client === undefined || client.networks.some((each) => each.name === network));
-    return [...this.#unreachable.values()].find(({ lastNames = [] }) =>
-      lastNames.some(({ name, network }) => isMeant(name, network)),
-    );
+    return this.#unreachable
+      .values()
+      .find(({ lastNames = [] }) => lastNames.some(({ name, network }) => isMeant(name, network)));
   }
 
   missingName(name: string, server: Container, client?: Container): Conclusion | null {

@@ -172,11 +172,12 @@ export class FlowTable {
   }
 
   #addReply(key: string, { original, tcpState, timeout }: ConntrackEntry): void {
-    let replies = this.replies.get(key);
-    if (replies === undefined) {
-      replies = { openPorts: [], otherPorts: [], closed: [], idleSeconds: Infinity };
-      this.replies.set(key, replies);
-    }
+    const replies = this.replies.getOrInsertComputed(key, () => ({
+      openPorts: [],
+      otherPorts: [],
+      closed: [],
+      idleSeconds: Infinity,
+    }));
     const isOpen = tcpState === TCP_STATE.established;
     (isOpen ? replies.openPorts : replies.otherPorts).push(original.srcPort);
     if (timeout === null || (!isOpen && tcpState !== TCP_STATE.timeWait)) return;

@@ -9,7 +9,7 @@ import { chmod, chown, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { call } from '../../api/client.ts';
 import { readFound, writeFound } from '../../dataplane/firewall/drivers/found-file.ts';
-import { TsflannelError } from '../../lib/errors.ts';
+import { isSystemError, TsflannelError } from '../../lib/errors.ts';
 import { writeFileAtomic } from '../../lib/files/atomic-file.ts';
 import { assumedUplinks, uplinksOf } from '../../lib/net/uplinks.ts';
 import { packagePath } from '../../lib/program/package-path.ts';
@@ -48,7 +48,7 @@ async function attempt(record: HostRecord, fix: Fix, options: FixOptions): Promi
     return await apply(record, fix, options);
   } catch (error) {
     if (error instanceof TsflannelError) return `Not done: ${error.refusal.text}`;
-    if (error instanceof Error && 'code' in error) return `Not done: ${error.message}.`;
+    if (isSystemError(error)) return `Not done: ${error.message}.`;
     throw error;
   }
 }

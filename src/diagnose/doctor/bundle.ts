@@ -8,7 +8,7 @@ import { release } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { gzip } from 'node:zlib';
-import { TsflannelError } from '../../lib/errors.ts';
+import { isSystemError, TsflannelError } from '../../lib/errors.ts';
 import { writeFileAtomic } from '../../lib/files/atomic-file.ts';
 import { exec } from '../../linux/firewall/exec.ts';
 import type { CheckResult } from './checks.ts';
@@ -85,7 +85,7 @@ async function logTail(path: string): Promise<string | null> {
     // Drop the first line if it is cut: it may have lost the word by which `redact` recognises a secret.
     return from === 0 ? text : text.slice(text.indexOf('\n') + 1);
   } catch (error) {
-    if (error instanceof Error && 'code' in error && error.code === 'ENOENT') return null;
+    if (isSystemError(error, 'ENOENT')) return null;
     throw error;
   }
 }

@@ -10,7 +10,7 @@ import { loadIdentity } from '../../cluster/certificates/identity.ts';
 import { type KnownMember, loadClusterFile } from '../../cluster/cluster-file.ts';
 import { LEASE_CACHE_FILE, type LeaseCache, readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import type { NodeRecord } from '../../cluster/state/leases/node-record.ts';
-import { TsflannelError } from '../../lib/errors.ts';
+import { isSystemError, TsflannelError } from '../../lib/errors.ts';
 import { parseEnvFile, readSubnetFile, SUBNET_FILE_COPY } from '../../runtime/startup/subnet-file.ts';
 import { isForeignSubnetFile } from '../../runtime/startup/subnet-file-owner.ts';
 import type { DiskRecord, MembershipRecord, Part, SubnetFileRecord } from './host-record.ts';
@@ -24,13 +24,13 @@ export async function readDisk(dataDir: string): Promise<Part<DiskRecord>> {
     const { bavail, blocks, bsize } = await statfs(dataDir);
     const readOnly = await access(dataDir, constants.W_OK).then(
       () => false,
-      (error: unknown) => codeOf(error) === 'EROFS',
+      (error: unknown) => isSystemError(error, 'EROFS'),
     );
     const [freeBytes, sizeBytes] = [bavail * bsize, blocks * bsize];
     return { value: { mode: mode & PERMISSIONS, uid, readOnly, freeBytes, sizeBytes } };
   } catch (error) {
-    if (codeOf(error) === 'ENOENT') return { unknown: `there is no ${dataDir}` };
-    return { unknown: `cannot access ${dataDir} (${codeOf(error) ?? String(error)})` };
+    if (isSystemError(error, 'ENOENT')) return { unknown: `there is no ${dataDir}` };
+    return { unknown: `cannot access ${dataDir} (${codeOf(error)})` };
   }
 }
 
@@ -63,7 +63,7 @@ export async function readMembership(dataDir: string): Promise<MembershipFound> 
     const reason =
       error instanceof TsflannelError
         ? error.refusal.text
-        : `Cannot read the cluster membership file in ${dataDir} (${codeOf(error) ?? String(error)}).`;
+        : `Cannot read the cluster membership file in ${dataDir} (${codeOf(error)}).`;
     return { record: { state: 'unreadable', reason }, known: [] };
   }
 }
@@ -103,6 +103,6 @@ export async function readSubnetFileRecord(
   return { path, exists: text !== undefined, variables: Object.fromEntries(variables) };
 }
 
-function codeOf(error: unknown): string | undefined {
-  return error instanceof Error && 'code' in error ? String(error.code) : undefined;
+function codeOf(error: unknown): string {
+  return isSystemError(error) ? error.code : String(error);
 }

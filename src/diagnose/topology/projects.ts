@@ -65,7 +65,7 @@ export function unlistedProjects(
   );
   const inUse = topology.networks.filter((each) => topology.endpointsOn(each).length > 0);
   const owners = new Set(inUse.flatMap((each) => asProjectBridge(each)?.project ?? []));
-  const candidates = [...owners].filter((project) => !listed.has(project));
+  const candidates = [...owners.difference(listed)];
   if (candidates.length === 0) return [];
 
   const local = topology.endpoints.filter(({ named }) => named?.id === network.id);

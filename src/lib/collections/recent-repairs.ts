@@ -29,7 +29,7 @@ export class RecentRepairs {
 
   /** Whether anything is changed again almost as soon as it has been repaired. */
   get isConstant(): boolean {
-    return [...this.#times.values()].some((times) => reaches(times, CONSTANT));
+    return this.#times.values().some((times) => reaches(times, CONSTANT));
   }
 
   /** Records one repair of each described thing. */

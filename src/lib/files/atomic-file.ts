@@ -8,6 +8,7 @@ import { closeSync, constants, fstatSync, openSync, readFileSync, type Stats } f
 import { open, rename, stat, unlink } from 'node:fs/promises';
 import { basename, dirname, join, resolve } from 'node:path';
 import { type Serial, serial } from '../async/serial.ts';
+import { isSystemError } from '../errors.ts';
 import { createDirectory } from './directory.ts';
 
 export interface AtomicWriteOptions {
@@ -37,8 +38,7 @@ export async function writeFileAtomic(
   if (options.parentMode !== undefined && !(await inspect())?.isDirectory())
     await createDirectory(directory, options.parentMode);
   const device = (await inspect())?.dev;
-  const enqueue = queues.get(device) ?? serial();
-  queues.set(device, enqueue);
+  const enqueue = queues.getOrInsertComputed(device, serial);
   await enqueue(() => replaceFile(path, data, options));
 }
 
@@ -130,6 +130,6 @@ function fits(found: Stats, bytesMax: number): boolean {
 }
 
 function unlessMissing(error: unknown): undefined {
-  if (error instanceof Error && 'code' in error && error.code === 'ENOENT') return undefined;
+  if (isSystemError(error, 'ENOENT')) return undefined;
   throw error;
 }

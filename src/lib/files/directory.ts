@@ -1,6 +1,7 @@
 /** Creates, lists and removes directories. */
 import { chmod, mkdir, readdir, rmdir, stat } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
+import { isSystemError } from '../errors.ts';
 
 /**
  * Creates the directory and its missing parents with this mode, whatever the umask. Existing directories keep their
@@ -19,8 +20,8 @@ export async function createDirectory(path: string, mode: number): Promise<void>
 
 /** The names in a directory; none if there is no such directory. */
 export async function entriesOf(directory: string): Promise<readonly string[]> {
-  return await readdir(directory).catch((error: NodeJS.ErrnoException) => {
-    if (error.code === 'ENOENT' || error.code === 'ENOTDIR') return [];
+  return await readdir(directory).catch((error: unknown) => {
+    if (isSystemError(error, 'ENOENT', 'ENOTDIR')) return [];
     throw error;
   });
 }

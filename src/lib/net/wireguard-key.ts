@@ -1,5 +1,5 @@
 /** Keys of WireGuard as `wg` writes them: 32 bytes in base64. */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 
 export const WIREGUARD_KEY_BYTES = 32;
 
@@ -14,5 +14,5 @@ export function isWireguardKey(text: string): boolean {
 
 /** The SHA-256 digest of a secret key, so that keys can be compared without keeping the secret. */
 export function keyDigest(key: string | null): string | null {
-  return key && createHash('sha256').update(key).digest('hex');
+  return key && hash('sha256', key);
 }

@@ -119,8 +119,7 @@ export class NetlinkHandle {
   /** The routes of one protocol in all tables. Returns the same object as long as nothing has changed. */
   routesOf(family: Family, protocol: number): Promise<readonly RouteMessage[]> {
     const key = `${family} ${protocol}`;
-    const cache = this.#caches.get(key) ?? new DumpCache(SEQ_MAX - 2 - this.#caches.size);
-    this.#caches.set(key, cache);
+    const cache = this.#caches.getOrInsertComputed(key, () => new DumpCache(SEQ_MAX - 2 - this.#caches.size));
     // An older kernel does not filter by protocol and lists all routes.
     const decode = (data: Buffer) => (data[ROUTE_PROTOCOL_OFFSET] === protocol ? decodeRoute(data) : null);
     return this.#routes(family, { protocol }, decode, cache);

@@ -1,6 +1,7 @@
 /** Reads a file that is mounted into a container, which may have replaced it with anything. */
 import { constants } from 'node:fs';
 import { lstat, open } from 'node:fs/promises';
+import { isSystemError } from '../../lib/errors.ts';
 import { type ContainerProcess, readProcessFile } from './container-sockets.ts';
 
 export const CONTAINER_FILE_BYTES_MAX: number = 1 << 20;
@@ -21,9 +22,9 @@ const readsUnderWay = new Map<string, Promise<string | null>>();
  * regular file.
  */
 export function readContainerFile(path: string): Promise<string | null> {
-  const reading = readsUnderWay.get(path) ?? readRegularFile(path).finally(() => readsUnderWay.delete(path));
-  readsUnderWay.set(path, reading);
-  return reading;
+  return readsUnderWay.getOrInsertComputed(path, () =>
+    readRegularFile(path).finally(() => readsUnderWay.delete(path)),
+  );
 }
 
 /**
@@ -54,7 +55,7 @@ async function readRegularFile(path: string): Promise<string | null> {
     const { buffer, bytesRead } = await file.read(Buffer.alloc(found.size), 0, found.size, 0);
     return buffer.toString('latin1', 0, bytesRead);
   } catch (error) {
-    if (error instanceof Error && 'code' in error) return null;
+    if (isSystemError(error)) return null;
     throw error;
   }
 }

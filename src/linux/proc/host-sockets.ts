@@ -1,6 +1,7 @@
 /** Finds out which ports the programs of this host use. */
 import { createSocket } from 'node:dgram';
 import { PORT_PROTOCOLS, type PortRange, singlePort } from '../../config/ports.ts';
+import { isSystemError } from '../../lib/errors.ts';
 import { ipFamily, isLoopback } from '../../lib/net/ip.ts';
 import { parseSockets, readSocketTables } from './container-sockets.ts';
 
@@ -27,7 +28,7 @@ function isBound(type: 'udp4' | 'udp6', port: number): Promise<boolean> {
   return new Promise((resolve) => {
     const socket = createSocket(type);
     const end = (isInUse: boolean): void => void socket.close(() => resolve(isInUse));
-    socket.once('error', (error: NodeJS.ErrnoException) => end(error.code === 'EADDRINUSE'));
+    socket.once('error', (error: unknown) => end(isSystemError(error, 'EADDRINUSE')));
     socket.bind(port, () => end(false));
   });
 }

@@ -24,9 +24,9 @@ const LATE_CALLS_MAX = 1_024;
  * and the following requests get a new one.
  */
 export class SharedConnection implements Calls {
+  readonly #end = Promise.withResolvers<void>();
   /** Resolves when the connection for the next request has closed. */
-  readonly ended: Promise<void>;
-  #markEnded: () => void = () => undefined;
+  readonly ended: Promise<void> = this.#end.promise;
   readonly #path: string;
   readonly #signal: AbortSignal;
   readonly #mayConnect: () => Promise<boolean>;
@@ -43,9 +43,6 @@ export class SharedConnection implements Calls {
     this.#signal = signal;
     setMaxListeners(0, signal); // each connection listens to it
     this.#mayConnect = mayConnect;
-    this.ended = new Promise((resolve) => {
-      this.#markEnded = resolve;
-    });
     this.#current = this.#open();
   }
 
@@ -88,7 +85,7 @@ export class SharedConnection implements Calls {
   #open(): Connection {
     const connection = new Connection(this.#path, this.#signal, { keepAlive: true });
     void connection.ended.then(() => {
-      if (connection === this.#current) this.#markEnded();
+      if (connection === this.#current) this.#end.resolve();
     });
     return connection;
   }

@@ -5,6 +5,7 @@
 import { type Agent, type IncomingMessage, request } from 'node:http';
 import { deadline, settlesWithin } from '../../lib/async/deadline.ts';
 import { readBounded } from '../../lib/async/read-bounded.ts';
+import { isSystemError } from '../../lib/errors.ts';
 import { array, DecodeError, Fields, parseJsonBytes, text } from '../../lib/text/strict-json.ts';
 import type { RuntimeName } from '../names.ts';
 import { type Calls, Connection, ConnectionPerCall, SharedConnection } from './connections.ts';
@@ -27,8 +28,7 @@ export class EngineError extends Error {
  * Whether the error means that the runtime is not running: nothing listens on the socket, or the connection broke.
  */
 export function isAbsent({ cause }: EngineError): boolean {
-  const code = cause instanceof Error && 'code' in cause ? cause.code : undefined;
-  return code === 'ENOENT' || code === 'ECONNREFUSED' || code === 'ECONNRESET' || code === 'EPIPE';
+  return isSystemError(cause, 'ENOENT', 'ECONNREFUSED', 'ECONNRESET', 'EPIPE');
 }
 
 /** The newest API version 1.n that we request. 1.49 added `FirewallBackend`, the newest field that we read. */

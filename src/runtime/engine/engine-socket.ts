@@ -9,6 +9,7 @@ import { existsSync, lstatSync, realpathSync } from 'node:fs';
 import { readlink, stat } from 'node:fs/promises';
 import { connect } from 'node:net';
 import { dirname, join } from 'node:path';
+import { isSystemError } from '../../lib/errors.ts';
 import { readFileBounded } from '../../lib/files/atomic-file.ts';
 import { findTool, runTool } from '../../linux/tools.ts';
 import type { RuntimeName } from '../names.ts';
@@ -215,6 +216,6 @@ function isAlive(pid: number): boolean {
   try {
     return process.kill(pid, 0);
   } catch (error) {
-    return !(error instanceof Error && 'code' in error && error.code === 'ESRCH');
+    return !isSystemError(error, 'ESRCH');
   }
 }

@@ -56,9 +56,9 @@ const ANSWER_LIMIT_MS = 10_000;
 const NO_CONTAINERS: readonly EngineContainer[] = [];
 
 export class EngineWatcher implements AsyncDisposable {
+  readonly #firstRead = Promise.withResolvers<void>();
   /** Resolves when the engine has been read for the first time, or was found to be absent or unreadable. */
-  readonly firstRead: Promise<void>;
-  #markRead: () => void = () => undefined;
+  readonly firstRead: Promise<void> = this.#firstRead.promise;
   readonly #options: EngineWatcherOptions;
   readonly #watching: Worker;
   /** The most recent start of the Docker engine that was detected, whether or not we connected to it. */
@@ -78,9 +78,6 @@ export class EngineWatcher implements AsyncDisposable {
 
   constructor(options: EngineWatcherOptions) {
     this.#options = options;
-    this.firstRead = new Promise((resolve) => {
-      this.#markRead = resolve;
-    });
     this.#watching = repeat(POLL_MS, (signal) => this.#poll(signal));
     this.#watching.wake();
   }
@@ -232,14 +229,14 @@ export class EngineWatcher implements AsyncDisposable {
     this.#state = state;
     this.#containers = containers;
     if (hasChanged || hasCaughtUp) this.#options.onChange();
-    if (state !== null || isCurrent) this.#markRead();
+    if (state !== null || isCurrent) this.#firstRead.resolve();
   }
 
   #fail(failure: string | null): void {
     if (failure === this.#failure) return;
     this.#failure = failure;
     if (failure === null) return;
-    this.#markRead();
+    this.#firstRead.resolve();
     this.#options.log.warn('engine-unreadable', `${this.runtime.name} cannot be asked: ${failure}.`);
   }
 }

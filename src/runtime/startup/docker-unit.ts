@@ -4,6 +4,7 @@
  */
 import { readdir, rm, rmdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
+import { isSystemError } from '../../lib/errors.ts';
 import { readFileBounded, writeFileAtomic } from '../../lib/files/atomic-file.ts';
 import { FileStamps } from '../../lib/files/file-stamps.ts';
 import { parseEnvironmentFile } from '../../linux/systemd/environment-file.ts';
@@ -148,8 +149,8 @@ export class DockerUnit {
   async #names(directory: string): Promise<readonly string[]> {
     const path = join(this.root, directory);
     this.sources.add(path);
-    const names = await readdir(path).catch((error: NodeJS.ErrnoException) => {
-      if (error.code === 'ENOENT') return [];
+    const names = await readdir(path).catch((error: unknown) => {
+      if (isSystemError(error, 'ENOENT')) return [];
       throw error;
     });
     return names.filter((name) => name.endsWith('.conf') && !name.startsWith('.'));

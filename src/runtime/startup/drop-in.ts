@@ -9,7 +9,7 @@
  * systemd cannot append to an ExecStart, so the drop-in has a copy of it, and a step that refreshes the copy while Docker
  * starts. If that step fails, Docker starts with the copy. Pure.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { dirname, join } from 'node:path';
 import { LEASE_CACHE_FILE } from '../../cluster/state/leases/lease-cache.ts';
 import { wordsOf } from '../../linux/systemd/exec-words.ts';
@@ -207,7 +207,7 @@ export function withoutIpv6Options(command: string): string {
 }
 
 function sha256(text: string): string {
-  return createHash('sha256').update(text).digest('hex');
+  return hash('sha256', text);
 }
 
 /** Escapes a path for a unit file, in which a `%` begins a specifier. */

@@ -135,7 +135,7 @@ export class RestartHold {
 }
 
 function difference(facts: ReadonlySet<Fact>, others: ReadonlySet<Fact>): readonly Fact[] {
-  return [...facts].filter((fact) => !others.has(fact));
+  return [...facts.difference(others)];
 }
 
 /**

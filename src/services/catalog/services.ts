@@ -50,7 +50,7 @@ const indexOf = cached((host: CatalogHost): HostIndex => {
   const names = new Map<string, Map<string, boolean>>();
   const add = (network: string | undefined, name: string | undefined, shadows: boolean): void => {
     if (network === undefined || name === undefined) return;
-    names.set(network, (names.get(network) ?? new Map()).set(name, shadows));
+    names.getOrInsert(network, new Map()).set(name, shadows);
   };
   for (const [name, keys] of ownedByName(host.ownedNames))
     for (const key of keys) add(networkOfKey(key), name, false);

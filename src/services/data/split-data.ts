@@ -1,5 +1,5 @@
 /** Finds the volumes and directories of a Compose project that containers can write to on several hosts. Pure. */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
@@ -192,5 +192,5 @@ function withParents(mount: string): readonly string[] {
 }
 
 function digestOf(project: string, mount: string): string {
-  return createHash('sha256').update(`${project} ${mount}`).digest('hex').slice(0, 16);
+  return hash('sha256', `${project} ${mount}`).slice(0, 16);
 }

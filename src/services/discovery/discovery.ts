@@ -17,9 +17,8 @@ export class Discovery implements Feature {
    * Resolves once the sockets have an up-to-date catalog. Just after a start, the catalog may be incomplete, and
    * serving it could make proxies drop routes.
    */
-  readonly #informed: Promise<void>;
+  readonly #informed = Promise.withResolvers<void>();
   readonly #supervisor = currentSupervisor();
-  #markInformed: () => void = () => undefined;
   #catalog: Catalog | null = null;
   #visible: VisibleContainers | undefined;
   /** The sockets. Null until a network shares labels, so that the HTTP server is loaded only where it is needed. */
@@ -28,9 +27,6 @@ export class Discovery implements Feature {
   constructor(options: DiscoveryOptions) {
     this.#options = options;
     this.#worker = new Worker({ run: () => this.#serve(), onError: options.onError });
-    this.#informed = new Promise((resolve) => {
-      this.#markInformed = resolve;
-    });
   }
 
   get problems(): readonly Problem[] {
@@ -59,13 +55,13 @@ export class Discovery implements Feature {
     if (this.#sockets === null && this.#catalog?.settings.sharingNetworks.length) {
       const { DiscoverySockets } = await import('./sockets.ts');
       supervise(this.#supervisor, () => {
-        this.#sockets = new DiscoverySockets({ ...this.#options, informed: this.#informed });
+        this.#sockets = new DiscoverySockets({ ...this.#options, informed: this.#informed.promise });
       });
     }
     if (this.#sockets === null || this.#catalog === null) return;
     const { hosts, settings, knowsCluster, isCaughtUp } = this.#catalog;
     this.#visible = visibleContainers(hosts, this.#visible);
     this.#sockets.update(settings.sharingNetworks, knowsCluster ? this.#visible.containers : null);
-    if (isCaughtUp) this.#markInformed();
+    if (isCaughtUp) this.#informed.resolve();
   }
 }

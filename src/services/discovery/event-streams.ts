@@ -73,9 +73,7 @@ export class EventStreams {
 function send(changes: readonly Change[], network: NamedNetwork, subscribers: Iterable<Subscriber>): void {
   const knownFacts = new Map<Change, Facts>();
   function factsOf(change: Change): Facts {
-    const facts = knownFacts.get(change) ?? eventFacts(change, network);
-    knownFacts.set(change, facts);
-    return facts;
+    return knownFacts.getOrInsertComputed(change, () => eventFacts(change, network));
   }
 
   for (const batch of groupBy(changes, ({ action }) => action).values()) {

@@ -1,5 +1,5 @@
 /** Chooses the containers of the catalog that proxies see, each with an id of its own. Pure. */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import type { LabelGroup, SharedContainer } from '../../cluster/state/containers/shared-labels.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { CatalogHost } from '../catalog/catalog.ts';
@@ -59,7 +59,7 @@ function chooseIdOwners(
 
 function freeId(host: NodeId, id: string, taken: VisibleContainers['idOwners']): string {
   let free = id;
-  while (taken.has(free)) free = createHash('sha256').update(`${host} ${free}`).digest('hex');
+  while (taken.has(free)) free = hash('sha256', `${host} ${free}`);
   return free;
 }
 

@@ -43,7 +43,7 @@ function projectsByName({ hosts }: Directory): ProjectsByName {
   for (const container of hosts.flatMap((host) => host.containers)) {
     const { project } = container;
     if (project !== undefined)
-      for (const name of container.names) holders.set(name, (holders.get(name) ?? new Set()).add(project));
+      for (const name of container.names) holders.getOrInsert(name, new Set()).add(project);
   }
   return holders;
 }

@@ -55,8 +55,7 @@ export class BondRecords {
   /** Fetches the MACs of a host that has announced a change. Throws TsflannelError, after which the peer announces it again. */
   async fetch(host: NodeId): Promise<void> {
     if (!this.#peers().has(host)) throw new TsflannelError(notResponding());
-    const admit = this.#limits.get(host) ?? rateLimit(RATE);
-    this.#limits.set(host, admit);
+    const admit = this.#limits.getOrInsertComputed(host, () => rateLimit(RATE));
     admit();
     const { response } = await queryHost(this.#cluster, host, { method: 'bond-macs' });
     if (response === undefined) throw new TsflannelError(notResponding());

@@ -1,7 +1,7 @@
 /**
  * Reports this host's containers from the agent's cached view of Docker or Podman, without a request to the runtime.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import {
   CONTAINER_BYTES_MAX,
   CONTAINERS_MAX,
@@ -102,7 +102,7 @@ export class ContainerReader {
 
 function listing(all: readonly HostContainer[]): Listing {
   const containers = withinBytes(all.slice(0, CONTAINERS_MAX), CONTAINER_BYTES_MAX);
-  const version = createHash('sha256').update(JSON.stringify(containers)).digest('base64url').slice(0, 22);
+  const version = hash('sha256', JSON.stringify(containers), 'base64url').slice(0, 22);
   return {
     version,
     containers,

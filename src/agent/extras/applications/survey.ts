@@ -59,11 +59,9 @@ export class ApplicationSurvey implements Disposable {
 
   /** Surveys all hosts; concurrent callers share one survey. Throws TsflannelError before this host has received the log. */
   applications(replica: Replica, withConnections: boolean): Promise<Applications> {
-    const running =
-      this.#running.get(withConnections) ??
-      this.#survey(replica, withConnections).finally(() => this.#running.delete(withConnections));
-    this.#running.set(withConnections, running);
-    return running;
+    return this.#running.getOrInsertComputed(withConnections, () =>
+      this.#survey(replica, withConnections).finally(() => this.#running.delete(withConnections)),
+    );
   }
 
   [Symbol.dispose](): void {
@@ -105,9 +103,7 @@ export class ApplicationSurvey implements Disposable {
   }
 
   #host(nodeId: NodeId): Host {
-    const host = this.#hosts.get(nodeId) ?? new Host();
-    this.#hosts.set(nodeId, host);
-    return host;
+    return this.#hosts.getOrInsertComputed(nodeId, () => new Host());
   }
 
   #pollContainers(member: Member, method: 'containers' | 'all-containers'): Promise<void> {

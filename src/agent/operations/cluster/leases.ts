@@ -97,7 +97,7 @@ export async function reserveLease(
 export async function releaseLease(operation: Operation, subnet: Cidr, yes: boolean): Promise<ReleasedLease> {
   const state = await newestState(operation);
   const reservedFor = state.reservations.get(subnet) ?? null;
-  const lease = [...state.leases.values()].find((one) => subnetsOf(one).includes(subnet));
+  const lease = state.leases.values().find((one) => subnetsOf(one).includes(subnet));
   const owner = lease?.nodeId ?? reservedFor;
   if (owner === null) throw new TsflannelError(nothingThere(subnet));
   const node = nodeRef(operation.replica, owner);

@@ -145,7 +145,7 @@ async function blockedHosts(replica: Replica): Promise<Blocked> {
  */
 async function settledSessions(replica: Replica, voters: readonly ReplicaId[]): Promise<SessionReports> {
   const reports = await sessions(replica, voters);
-  const isAnyDown = [...reports.values()].some((connected) => connected.length === 0);
+  const isAnyDown = reports.values().some((connected) => connected.length === 0);
   if (isAnyDown || disconnectedPairs(voters, reports).length === 0) return reports;
   await delay(SETTLE_MS);
   return await sessions(replica, voters);

@@ -51,8 +51,9 @@ export class Outages {
   async examine(dead: DeadSubnet, signal: AbortSignal): Promise<void> {
     const { subnet } = dead;
     if (this.#evidence(subnet, FRESH_MS) !== null) return;
-    const running = this.#running.get(subnet) ?? this.#run(dead).finally(() => this.#running.delete(subnet));
-    this.#running.set(subnet, running);
+    const running = this.#running.getOrInsertComputed(subnet, () =>
+      this.#run(dead).finally(() => this.#running.delete(subnet)),
+    );
     await untilAborted(running, signal);
   }
 

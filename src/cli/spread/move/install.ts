@@ -4,6 +4,7 @@
  */
 import { mkdir, mkdtemp, opendir, rename } from 'node:fs/promises';
 import { dirname } from 'node:path';
+import { isSystemError } from '../../../lib/errors.ts';
 import { isAnonymousVolume } from '../../../runtime/containers/data-mounts.ts';
 import type { Part } from '../../../services/data/move-record.ts';
 import { COMPOSE_LABEL, type Docker } from '../docker.ts';
@@ -138,8 +139,8 @@ async function keepOlderData(
 }
 
 async function hasEntries(path: string): Promise<boolean> {
-  const directory = await opendir(path).catch((error: NodeJS.ErrnoException) => {
-    if (error.code === 'ENOENT') return null;
+  const directory = await opendir(path).catch((error: unknown) => {
+    if (isSystemError(error, 'ENOENT')) return null;
     throw error;
   });
   return directory !== null && (await directory.read().finally(() => directory.close())) !== null;

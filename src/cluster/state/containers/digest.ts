@@ -1,5 +1,5 @@
 /** Short fingerprints and sizes of records, by which lists are compared without encoding them again. Pure. */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { cached } from '../../../lib/collections/immutable.ts';
 import { canonicalJson } from '../../../lib/text/strict-json.ts';
 
@@ -7,7 +7,7 @@ const DIGEST_BYTES = 16;
 
 /** The first 128 bits of SHA-256 of a value's canonical JSON, in base64url. */
 export function digestOf(value: unknown): string {
-  return createHash('sha256').update(canonicalJson(value)).digest().toString('base64url', 0, DIGEST_BYTES);
+  return hash('sha256', canonicalJson(value), 'buffer').toString('base64url', 0, DIGEST_BYTES);
 }
 
 export const recordDigest: (record: object) => string = cached(digestOf);

@@ -164,7 +164,7 @@ export function withHost<T>(lists: ByHost<T>, nodeId: NodeId, list: readonly T[]
 
 /** True if the names of all hosts together are more than the cluster keeps. */
 export function exceedsLimits(names: ByHost<NamedContainer>, services: ByHost<OwnedNameKey>): boolean {
-  const count = [...names.values()].reduce((sum, list) => sum + list.length, 0);
+  const count = names.values().reduce((sum, list) => sum + list.length, 0);
   const bytes = [...names.values(), ...services.values()].reduce((sum, list) => sum + sizeOf(list), 0);
   return count > NAMED_CONTAINERS_MAX || bytes > NAMES_BYTES_MAX;
 }

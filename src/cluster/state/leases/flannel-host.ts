@@ -7,7 +7,7 @@
  * any peer. Keeping flannel's own routes and kernel entries instead would need special cases in the firewall, the data
  * plane and the tunnel.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { MTU_MAX } from '../../../config/limits.ts';
 import { type NetworkConfig, type NetworkOptions, networkFamilies } from '../../../config/network-config.ts';
 import { EXIT, type UserError, userError } from '../../../lib/errors.ts';
@@ -178,7 +178,7 @@ export function awaitedAddress({ nodeId, attributes }: Pick<Lease, 'nodeId' | 'a
 
 function flannelNodeId({ publicIp, publicIpv6 }: Pick<FlannelHost, 'publicIp' | 'publicIpv6'>): NodeId {
   const text = `flannel host ${publicIp ?? publicIpv6}`;
-  return toNodeId(createHash('sha256').update(text).digest('hex').slice(0, 32));
+  return toNodeId(hash('sha256', text).slice(0, 32));
 }
 
 function addressOf({ publicIp, publicIpv6 }: FlannelHost, family: 4 | 6): Ip | null {

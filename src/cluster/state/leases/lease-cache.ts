@@ -4,7 +4,7 @@
  * a damaged file counts as missing.
  */
 
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { LEASES_MAX, STATE_BYTES_MAX } from '../../../config/limits.ts';
 import { networkConfig } from '../../../config/network-config.ts';
 import { hasRestrictions, newerRestriction } from '../../../config/restrictions.ts';
@@ -98,5 +98,5 @@ function formatVersion({ config, draining, networks, ports }: LeaseCache['snapsh
 }
 
 function digest(text: string): string {
-  return createHash('sha256').update(text).digest('hex');
+  return hash('sha256', text);
 }

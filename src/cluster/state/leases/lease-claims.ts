@@ -97,12 +97,10 @@ export function newDevices(state: ClusterState, command: Announcement): readonly
  */
 export function macConflict(state: ClusterState, command: Announcement): UserError | null {
   for (const { family, mac } of newDevices(state, command)) {
-    const lease = [...state.leases.values()].find(
-      ({ attributes }) => announcedMac(attributes, family) === mac,
-    );
+    const lease = state.leases.values().find(({ attributes }) => announcedMac(attributes, family) === mac);
     if (lease !== undefined) return macTaken(mac, holderName(state, lease));
     if (mac === vtepMac(command.nodeId, family)) continue;
-    const member = [...state.members.values()].find(({ nodeId }) => vtepMac(nodeId, family) === mac);
+    const member = state.members.values().find(({ nodeId }) => vtepMac(nodeId, family) === mac);
     if (member !== undefined) return macTaken(mac, member.name);
   }
   return null;

@@ -317,10 +317,12 @@ function keyConflict(state: ClusterState, nodeId: NodeId, attributes: LeaseAttri
   const key = attributes.wireguard?.publicKey;
   if (key === undefined) return null;
   const left = leftAt(state, attributes);
-  const other = [...state.leases.values()].find(
-    (lease) =>
-      lease.nodeId !== nodeId && lease.attributes.wireguard?.publicKey === key && !left.includes(lease),
-  );
+  const other = state.leases
+    .values()
+    .find(
+      (lease) =>
+        lease.nodeId !== nodeId && lease.attributes.wireguard?.publicKey === key && !left.includes(lease),
+    );
   if (other === undefined) return null;
   return userError(
     'wireguard-key-taken',

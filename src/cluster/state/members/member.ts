@@ -2,7 +2,7 @@
  * The replicated record of a member of the cluster. Members recognise each other by replica id and public key; name,
  * address and role may change.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import type { ReplicaId } from '../../../../raft/index.ts';
 import { DNS_NAME_PATTERN, NAME_PATTERN, PORT_MAX } from '../../../config/limits.ts';
 import {
@@ -103,6 +103,6 @@ export function isGone(host: Member | undefined): boolean {
 
 /** Computes the node id: the first 128 bits of SHA-256 of the identity key in SPKI DER. */
 export function nodeIdOf(publicKey: string): NodeId {
-  const digest = createHash('sha256').update(Buffer.from(publicKey, 'base64')).digest('hex');
+  const digest = hash('sha256', Buffer.from(publicKey, 'base64'));
   return toNodeId(digest.slice(0, 32));
 }

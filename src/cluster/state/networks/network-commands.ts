@@ -150,7 +150,7 @@ export function slotsAvailable({ networks }: ClusterState): number {
 export function requestSlot(state: ClusterState, host: NodeId, slot?: number): ClusterState['slots'] {
   const { slots, leases } = state;
   if (slot === undefined || slots.has(host) || slot > slotsAvailable(state)) return slots;
-  const isTaken = [...leases.values()].some(({ nodeId }) => slots.get(nodeId) === slot);
+  const isTaken = leases.values().some(({ nodeId }) => slots.get(nodeId) === slot);
   return isTaken ? slots : new Map(slots).set(host, slot);
 }
 

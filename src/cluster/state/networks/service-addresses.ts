@@ -3,7 +3,7 @@
  * `io.tsflannel.service` on one named network. The addresses come from slice 0, the first subnet of the
  * network's range, which no host gets. Pure.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { SERVICE_REUSE_MS, SERVICES_MAX } from '../../../config/limits.ts';
 import { cached, haveSameItems } from '../../../lib/collections/immutable.ts';
 import { EXIT, shortList, type UserError, userError } from '../../../lib/errors.ts';
@@ -118,7 +118,7 @@ export function isReusable({ unusedSince }: ServiceAddress, now: ClusterTime): b
  */
 function freeAddress(all: readonly ServiceAddress[], range: Cidr, name: string): Ip {
   const taken = new Set(all.map(({ address }) => address));
-  for (let place = createHash('sha256').update(name).digest().readUInt32BE(); ; place++) {
+  for (let place = hash('sha256', name, 'buffer').readUInt32BE(); ; place++) {
     const address = ipAdd(cidrBase(range), RESERVED + (place % serviceCapacity(range)));
     if (!taken.has(address)) return address;
   }

@@ -135,9 +135,7 @@ function admittedBy(
 
 function maySkipLastRule({ chains }: ClientRules): boolean {
   const skipping = ['accept', 'return', 'goto'];
-  return [...chains.values()].some((rules) =>
-    rules.some(({ whole }) => skipping.includes(whole.action.kind)),
-  );
+  return chains.values().some((rules) => rules.some(({ whole }) => skipping.includes(whole.action.kind)));
 }
 
 /**

@@ -78,8 +78,7 @@ function* parseLazily(
   lines: readonly string[],
   parse: (line: string) => readonly ForeignRule[],
 ): Iterable<ForeignRule> {
-  const parsed = parsedChains.get(lines) ?? [];
-  parsedChains.set(lines, parsed);
+  const parsed = parsedChains.getOrInsert(lines, []);
   for (const [index, line] of lines.entries()) {
     parsed[index] ??= parse(line);
     yield* parsed[index];

@@ -127,7 +127,7 @@ export function routingZones(
       links.filter(({ name, kind }) => kind === 'bridge' && lans.has(name)).map(({ name }) => name),
     ),
     guests: sorted(others.map(({ name }) => name).filter((name) => !docker.has(name))),
-    dockerBridges: dockerBridges && sorted([...docker].filter((name) => !lans.has(name))),
+    dockerBridges: dockerBridges && sorted([...docker.difference(lans)]),
     masqueraded: masqueradedBetween(lans, addresses, nat, family),
     ...(mayAcceptByFirstPacket(present) && { acceptsByFirstPacket: true }),
   };

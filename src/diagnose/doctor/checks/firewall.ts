@@ -130,10 +130,7 @@ function ourChains(
   const problems: Problem[] = [];
   if (repairAccepts(filter, rules).length > 0)
     problems.push(problem('firewall-order', { tool, chain: FORWARD_CHAIN, isRaw: false }));
-  if (
-    filter.has(POD_CHAIN) &&
-    [...filter.keys()].every((chain) => jumpsTo(filter, chain, POD_CHAIN).length === 0)
-  )
+  if (filter.has(POD_CHAIN) && filter.keys().every((chain) => jumpsTo(filter, chain, POD_CHAIN).length === 0))
     problems.push(
       problem('firewall-missing', {
         place: `jump to ${POD_CHAIN} in ${tool}`,

@@ -1,5 +1,5 @@
 /** What the labels and names from Docker Compose say about a container. Pure. */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { isShortId, LABEL, type NamedContainer } from '../../../cluster/state/containers/names.ts';
 import { COMPOSE_PROJECT, type EngineContainer } from '../../../runtime/containers/containers.ts';
 import {
@@ -62,8 +62,8 @@ export function isOneOff(labels: EngineContainer['labels']): boolean {
 export function projectLabel(project: string): string {
   const name = project.toLowerCase();
   if (LABEL.test(name)) return name;
-  const hash = createHash('sha256').update(project).digest('hex').slice(0, 8);
-  return `${name.replace(/[^a-z0-9]/g, '_').slice(0, 54)}-${hash}`;
+  const digest = hash('sha256', project).slice(0, 8);
+  return `${name.replace(/[^a-z0-9]/g, '_').slice(0, 54)}-${digest}`;
 }
 
 /**

@@ -237,7 +237,7 @@ export class Interceptor implements AsyncDisposable {
    * itself.
    */
   get #tableError(): unknown {
-    return [...this.#families.values()].find(({ claim }) => claim.choice === null)?.claim.error ?? null;
+    return this.#families.values().find(({ claim }) => claim.choice === null)?.claim.error ?? null;
   }
 
   /** Sends a control packet, which the table consumes. */

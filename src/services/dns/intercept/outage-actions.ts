@@ -153,9 +153,8 @@ function visibility(facts: readonly Fact[], { all, forwarded }: Audience): Visib
   const networksOf = new Map<string, Fact['network'][]>();
   for (const { kind, name, network } of facts) {
     if (kind !== 'running' && kind !== 'owned') continue;
-    const networks = networksOf.get(name);
-    if (networks === undefined) networksOf.set(name, [network]);
-    else if (!networks.includes(network)) networks.push(network);
+    const networks = networksOf.getOrInsert(name, []);
+    if (!networks.includes(network)) networks.push(network);
   }
   const mayBeOn = (name: string, network: Fact['network']): boolean =>
     networksOf.get(name)?.includes(network) ?? true;

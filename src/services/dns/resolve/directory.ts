@@ -179,9 +179,7 @@ const containerIndex = cached((containers: readonly NamedContainer[]) => {
   for (const container of containers) {
     for (const ip of container.addresses) byAddress.set(ip, container);
     for (const name of [...container.names, ...(container.aliases ?? [])]) {
-      const same = byName.get(name);
-      if (same === undefined) byName.set(name, [container]);
-      else same.push(container);
+      byName.getOrInsert(name, []).push(container);
     }
   }
   return { byName, byAddress };

@@ -126,8 +126,7 @@ export class Responder {
 
   async #askUpstream(request: Request, asked: Outcome): Promise<void> {
     const { query, question, sender } = request;
-    const resolvers = this.#underWay.get(keyOf(question)) ?? [];
-    this.#underWay.set(keyOf(question), resolvers);
+    const resolvers = this.#underWay.getOrInsert(keyOf(question), []);
     resolvers.push(query.to);
     const timeoutMs = 'fallBackOn' in asked && asked.fallBackOn === 'silence' ? PRIORITY_MS : RELAY_MS;
     const response = await this.#options.upstream.ask(query, query.payload, timeoutMs);
