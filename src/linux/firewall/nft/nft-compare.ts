@@ -23,7 +23,9 @@ export function parseListing(text: string, table: Pick<Table, 'sets'>): Listing 
   const ignored: readonly string[] = table.sets.filter(changesByItself).map(({ name }) => name);
   const elements = new Map<string, readonly string[]>();
   const frame = text.replace(SET_WITH_ELEMENTS, (_, head: string, name: string, list: string) => {
-    if (!ignored.includes(name)) elements.set(name, list.split(/,\s+/).sort());
+    // nft 1.0.2 lists a subnet at the end of the address space as a range.
+    const spelled = list.replace('240.0.0.0-255.255.255.255', '240.0.0.0/4');
+    if (!ignored.includes(name)) elements.set(name, spelled.split(/,\s+/).sort());
     return head;
   });
   return { frame: frame.replace(/\s*# count \d+$/gm, ''), elements };
