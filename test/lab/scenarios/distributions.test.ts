@@ -1,6 +1,6 @@
 /**
- * The main job with the firewall tools of other distributions, in both address families. The everyday run has the imitation
- * of RHEL 9, whose nft 1.0.9 differs most. TSFLANNEL_TEST_NFT adds builds of nft to the long run, separated by colons.
+ * The main job with the firewall tools of other distributions, in both address families. The regular suite has every
+ * available nft, and the imitation of RHEL 9, whose nft 1.0.9 differs most.
  */
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -12,6 +12,7 @@ import { addIpv6, configFile, DUAL_STACK, fourHosts, routed } from '../../suppor
 import {
   type Distribution,
   installTools,
+  NFT_BUILDS,
   PRINTS_PROMPTS,
   REFUSES_SOCKET,
   refuses,
@@ -23,10 +24,10 @@ import { useLab } from '../../support/lab/use-lab.ts';
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const SERVER = fileURLToPath(new URL('../../../dist/test/support/dns-server.js', import.meta.url));
 const NETWORK = { Id: 'n'.repeat(64), Name: 'tsflannel', Driver: 'bridge' };
-const BUILDS = process.env['TSFLANNEL_TEST_NFT']?.split(':') ?? [];
 
 const EVERYDAY: Readonly<Record<string, Distribution>> = {
   'an imitation of RHEL 9': { nft: [REFUSES_SOCKET, PRINTS_PROMPTS], lacksLegacy: true },
+  ...Object.fromEntries(NFT_BUILDS),
 };
 const ALL: Readonly<Record<string, Distribution>> = {
   ...EVERYDAY,
@@ -42,10 +43,6 @@ const ALL: Readonly<Record<string, Distribution>> = {
     lacksLegacy: true,
   },
   'Debian 13 without iptables': { release: 'trixie', lacksIptables: true },
-  'Debian 12': { release: 'bookworm' },
-  'Debian 13': { release: 'trixie' },
-  'Debian sid': { release: 'sid' },
-  ...Object.fromEntries(BUILDS.map((nftPath) => [nftPath, { nftPath }])),
 };
 
 describe.each(Object.entries(LONG ? ALL : EVERYDAY))('with the tools of %s', (_, distribution) => {

@@ -4,6 +4,7 @@
  */
 import { fileURLToPath } from 'node:url';
 import { afterAll, describe, expect, test } from 'vitest';
+import { encodeNames } from '../../../src/services/dns/intercept/query-match.ts';
 import type { Program } from '../../support/command.ts';
 import { becomes, eventually, until } from '../../support/eventually.ts';
 import { FakeEngine } from '../../support/fakes/fake-engine.ts';
@@ -218,7 +219,7 @@ describe('container DNS', () => {
   test('yields to an identical external name, whose queries then bypass the agent', async () => {
     const [box] = boxes;
     const table = () => agents[0].host.run(['nft', 'list table ip tsflannel-names']);
-    const element = `0x${Buffer.from('#www!a ').toString('hex')}`;
+    const [element = ''] = encodeNames(['www.a']).pieces;
     begin(0, { name: 'www', address: addressOn(0, 97) });
     await until('www.a is intercepted', async () => (await table()).includes(element));
     expect(await resolve(box, 'www.a')).toBe('192.0.2.1');
@@ -422,7 +423,7 @@ describe('container DNS', () => {
     await known('box2');
     expect(await query(agent.host, RESOLVER, 'box2')).toBe('3 0');
     await until('the table has noted that', async () =>
-      (await agent.host.run(['nft', 'list table ip tsflannel-names'])).includes('tsf-on-shared-6'),
+      (await agent.host.run(['nft', 'list table ip tsflannel-names'])).includes('tsf-on-shared-names'),
     );
     await agent.stop();
     await agent.host.run(['nft', 'flush set ip tsflannel-names tsf-recent']);
@@ -442,7 +443,7 @@ describe('container DNS', () => {
     agent.host.resolvConf(`search lan\nnameserver ${RESOLVER}\n`);
     await startAgent();
     await agent.stop();
-    await agent.host.run(['nft', 'flush set ip tsflannel-names tsf-sought-4']);
+    await agent.host.run(['nft', 'flush set ip tsflannel-names tsf-sought']);
     const dnsOptions = 'options ndots:0 timeout:1 attempts:1';
     box.resolvConf(`nameserver ${RESOLVER}\nsearch lan\n${dnsOptions}\n`);
     expect(await resolve(box, 'box2.lan')).toBe('192.0.2.1');

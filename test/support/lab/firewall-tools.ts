@@ -25,6 +25,12 @@ const UNPACKED = '/var/cache/tsflannel-firewalls';
 /** All releases whose tools are unpacked, oldest first. */
 export const DEBIAN_RELEASES: readonly DebianRelease[] = ['bookworm', 'trixie', 'sid'];
 
+/** Every available nft with its name: Debian's, and the builds in TSFLANNEL_TEST_NFT, separated by colons. */
+export const NFT_BUILDS: readonly (readonly [string, Distribution])[] = [
+  ...DEBIAN_RELEASES.map((release) => [`Debian ${release}`, { release }] as const),
+  ...(process.env['TSFLANNEL_TEST_NFT']?.split(':') ?? []).map((nftPath) => [nftPath, { nftPath }] as const),
+];
+
 /** nft 1.0.9 reads its input only from a file, a pipe or a terminal. */
 export const REFUSES_SOCKET = `case " $* " in *" -f - "*)
   if [ -S /dev/stdin ]; then echo 'Error: Not a regular file: "/dev/stdin"' >&2; exit 1; fi;; esac`;

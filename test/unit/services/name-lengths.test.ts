@@ -32,7 +32,7 @@ test('the first name of a length appends a rule, and later ones change only elem
   const between = tableWith('db');
   const second = tableWith('db', 'job-2');
 
-  expect(verbs(start, first)).toEqual(['table ip', 'add rule', 'add element']);
+  expect(verbs(start, first)).toEqual(['add rule', 'add element']);
   expect(verbs(first, between)).toEqual(['delete element']);
   expect(verbs(between, second)).toEqual(['add element']);
 });

@@ -75,8 +75,9 @@ export type Recheck =
 export interface NamedSet {
   readonly name: ObjectName;
   /**
-   * The lines that declare the set, such as `type ipv4_addr` or `typeof @th,160,32`, `size 64`, `flags interval`.
-   * A type such as `inet_service : ipv4_addr` makes it a map.
+   * The lines that declare the set, such as `type ipv4_addr`, `size 64`, `flags interval`.
+   * A type such as `inet_service : ipv4_addr` makes it a map. nft 1.0.2 cannot load its listing of a set of raw
+   * bytes, such as `typeof @th,160,32`.
    */
   readonly declaration: readonly string[];
   /**
@@ -87,13 +88,25 @@ export interface NamedSet {
   readonly elements: Iterable<string>;
   /** Set if the elements that packets have added are copied into a table that replaces this set's table. */
   readonly isCarriedOver?: true;
+  /** Where such elements come from if the replaced table lacks this set. */
+  readonly formerSets?: FormerSets;
+}
+
+/** The sets in which an earlier release kept the elements of a set. */
+export interface FormerSets {
+  readonly names: readonly ObjectName[];
+  /** Converts an element, as nft lists it. */
+  readonly convert: (element: string) => string;
 }
 
 export interface Chain {
   readonly name: ObjectName;
   /** Where the kernel runs a base chain, whose policy is accept. Left out for a chain that rules jump to. */
   readonly base?: Stage;
-  /** The chain's rules. None may have an anonymous map, on which an older nft of another program would crash. */
+  /**
+   * The chain's rules. None may have an anonymous map, on which an older nft of another program would crash. After `fib`,
+   * write `oif 0` and `oif != 0`: older versions cannot load their listing of the `missing` and `exists` of nft 1.1.7.
+   */
   readonly rules: readonly string[];
 }
 

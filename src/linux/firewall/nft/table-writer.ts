@@ -17,7 +17,14 @@ import {
   parseListing,
   spelledAlike,
 } from './nft-compare.ts';
-import { spareName, type Table, type TableFamily, type TableName } from './nft-description.ts';
+import {
+  type NamedSet,
+  type ObjectName,
+  spareName,
+  type Table,
+  type TableFamily,
+  type TableName,
+} from './nft-description.ts';
 import { dropTable, tableText } from './nft-text.ts';
 import { loadStepwise } from './stepwise-load.ts';
 
@@ -178,17 +185,30 @@ export class TableWriter {
 
   /** The script that adds the kernel's present elements to the sets that are carried over. */
   async #carryOver({ family, sets }: Table): Promise<string> {
-    const { name, exec, watch } = this.#options;
+    const { name, watch } = this.#options;
     let script = '';
     for (const set of sets.filter(({ isCarriedOver }) => isCarriedOver)) {
       if (watch?.lacksTable(family, name)) break;
-      if (watch?.isEmptySet({ family, table: name, set: set.name })) continue;
-      const { stdout } = await exec(['nft', 'list', 'set', family, name, set.name]);
-      const elements = parseListing(stdout, { sets: [] }).elements.get(set.name);
-      if (elements !== undefined)
+      const elements =
+        (await this.#elementsOf(family, set.name)) ?? (await this.#formerElements(family, set));
+      if (elements.length > 0)
         script += `add element ${family} ${name} ${set.name} { ${elements.join(', ')} }\n`;
     }
     return script;
+  }
+
+  async #formerElements(family: TableFamily, { formerSets }: NamedSet): Promise<readonly string[]> {
+    if (formerSets === undefined) return [];
+    const lists = await Promise.all(formerSets.names.map((set) => this.#elementsOf(family, set)));
+    return lists.flatMap((elements) => elements?.map(formerSets.convert) ?? []);
+  }
+
+  /** The elements that a set has in the kernel; null if there is no such set. */
+  async #elementsOf(family: TableFamily, set: ObjectName): Promise<readonly string[] | null> {
+    const { name, exec, watch } = this.#options;
+    if (watch?.isEmptySet({ family, table: name, set })) return [];
+    const { code, stdout } = await exec(['nft', 'list', 'set', family, name, set]);
+    return code === 0 ? (parseListing(stdout, { sets: [] }).elements.get(set) ?? []) : null;
   }
 
   /** The script that deletes the tables of other families, and what an interrupted stepwise load has left. */

@@ -1,14 +1,20 @@
 /**
  * nftables sets and rules that recognise DNS queries by their name. Pure.
  *
- * nftables compares at most 16 bytes at a time, at a fixed offset, and cannot read beyond a packet's end. So there is one
- * rule for each length that a name has. A name of up to 16 bytes is one element of a set, and a longer one is looked up in
- * pieces. Bit 5 of every byte is set on both sides, which makes letters match in either case.
+ * nftables reads at most 16 bytes at a time, at a fixed offset, and cannot read beyond a packet's end. So there is one
+ * rule for each length that a name has, and a name of more than 16 bytes is looked up in pieces. Bit 5 of every byte is
+ * set on both sides, which makes letters match in either case.
+ *
+ * The sets hold hashes of the pieces. nft 1.0.2 cannot load its own listing of a set of raw bytes, and administrators
+ * save that listing with their firewall. An external name that is taken for a listed one would fail while no agent runs,
+ * so a piece must be found under two seeds. With 10,000 pieces in a set, a name of the same length and beginning as
+ * a listed one then matches falsely with a chance of 1 in 46 billion, where one seed would give 1 in 430,000.
  */
 
 import { DOMAIN } from '../../../config/domain.ts';
 import { SetUnion } from '../../../lib/collections/set-union.ts';
-import type { Chain, NamedSet, ObjectName } from '../../../linux/firewall/nft/nft-description.ts';
+import { jhash } from '../../../lib/net/jhash.ts';
+import type { Chain, FormerSets, NamedSet, ObjectName } from '../../../linux/firewall/nft/nft-description.ts';
 import { nameBytes, TYPE } from '../resolve/message.ts';
 
 /** Where the name of a query begins, after the UDP and DNS headers. */
@@ -20,6 +26,14 @@ const START_BYTES = 3;
 const LENGTH_CHECKS: readonly number[] = [1, 4, 8, 16];
 const KEY_CHARACTERS = 6;
 const CASE_BIT = 0x20;
+const HASH_MODULUS = 0xffff_ffff;
+/** jhash adds its seed to the data, so the seeds must differ by more than two names can. */
+const SEEDS: readonly number[] = [0, 0x9e37_79b9];
+/**
+ * The most lookups in one rule, which the kernel limits to 128 expressions and 4 KiB. So a name of more than 192 bytes
+ * has its last pieces looked up under one seed only.
+ */
+const LOOKUPS_MAX = 24;
 const LABEL_LENGTH_MAX = 63;
 /**
  * The maximum length of what precedes our domain in a name of the cluster: NAME.PROJECT.project, with the length byte
@@ -51,29 +65,27 @@ export interface Match {
 /** The types of queries that are about a container, as in Docker's own DNS server. Others, such as DS, are never ours. */
 export const TYPES_SET: NamedSet = {
   name: 'tsf-types',
-  declaration: [`typeof ${payload(0, 2)}`],
-  elements: [TYPE.a, TYPE.ptr, TYPE.mx, TYPE.aaaa].map((type) => `0x${type.toString(16)}`),
+  // Any field of two bytes serves as the type.
+  declaration: ['typeof udp length'],
+  elements: [TYPE.a, TYPE.ptr, TYPE.mx, TYPE.aaaa].map(String),
 };
 
 /** Some names as elements of sets. */
 export interface EncodedNames {
   readonly starts: ReadonlySet<string>;
-  /** The pieces of the names, by their width in bytes. */
-  readonly pieces: ReadonlyMap<number, ReadonlySet<string>>;
+  readonly pieces: ReadonlySet<string>;
   readonly lengths: ReadonlySet<number>;
 }
 
 export function encodeNames(names: readonly string[]): EncodedNames {
   const starts = new Set<string>();
-  const pieces = new Map<number, Set<string>>();
+  const pieces = new Set<string>();
   const lengths = new Set<number>();
   for (const name of names) {
     const bytes = foldedBytes(name);
-    const width = Math.min(bytes.length, PIECE_BYTES);
-    const ofWidth = pieces.get(width) ?? new Set();
-    for (const at of pieceOffsets(bytes.length)) ofWidth.add(element(bytes, at, width));
-    starts.add(element(bytes, 0, START_BYTES));
-    pieces.set(width, ofWidth);
+    for (const at of pieceOffsets(bytes.length))
+      for (const element of pieceElements(bytes, at)) pieces.add(element);
+    starts.add(hashOf(bytes.subarray(0, START_BYTES)));
     lengths.add(bytes.length);
   }
   return { starts, pieces, lengths };
@@ -82,8 +94,8 @@ export function encodeNames(names: readonly string[]): EncodedNames {
 /** Gives a query the `verdict` unless it begins like one of `names`. That spares most external names the rules of `matchNames`. */
 export function skipOthers(names: readonly EncodedNames[], verdict: string): Match {
   return {
-    sets: [pieceSet('tsf-starts', START_BYTES, new SetUnion(names.map(({ starts }) => starts)))],
-    rules: [`${lookUp(0, START_BYTES, 'tsf-starts', '!=')} ${verdict}`],
+    sets: [hashesSet('tsf-starts', new SetUnion(names.map(({ starts }) => starts)))],
+    rules: [`${hashed(0, START_BYTES)} != @tsf-starts ${verdict}`],
   };
 }
 
@@ -110,17 +122,11 @@ export function matchNames(
   names: readonly EncodedNames[],
   lengths: readonly number[],
 ): Match {
-  const widths = new Set(lengths.map((length) => Math.min(length, PIECE_BYTES)));
-  const setOf = (width: number): ObjectName => `${target}-${width}`;
   return {
-    sets: [...widths].map((width) => {
-      const parts = names.map(({ pieces }) => pieces.get(width)).filter((part) => part !== undefined);
-      return pieceSet(setOf(width), width, new SetUnion(parts));
-    }),
+    sets: [hashesSet(target, new SetUnion(names.map(({ pieces }) => pieces)))],
     rules: lengths.map((length) => {
-      const width = Math.min(length, PIECE_BYTES);
-      const pieces = pieceOffsets(length).map((at) => lookUp(at, width, setOf(width)));
-      return `${payload(length, 2)} @${TYPES_SET.name} ${pieces.join(' ')} goto ${target}`;
+      const pieces = lookUp(pieceOffsets(length), Math.min(length, PIECE_BYTES), target);
+      return `${payload(length, 2)} @${TYPES_SET.name} ${pieces} goto ${target}`;
     }),
   };
 }
@@ -128,16 +134,16 @@ export function matchNames(
 /** Jumps to the chain `target` with a query of any type whose name contains our domain. */
 export function matchDomain(target: ObjectName): Match {
   const domain = foldedBytes(DOMAIN);
-  const pieces = Array.from({ length: DOMAIN_STRIDE }, (_, at) => element(domain, at, PIECE_BYTES));
+  const pieces = Array.from({ length: DOMAIN_STRIDE }, (_, at) => pieceElements(domain, at));
   const offsets = Array.from(
     { length: Math.ceil(PREFIX_BYTES_MAX / DOMAIN_STRIDE) + 1 },
     (_, i) => i * DOMAIN_STRIDE,
   );
   return {
-    sets: [pieceSet('tsf-domain', PIECE_BYTES, pieces)],
+    sets: [hashesSet('tsf-domain', pieces.flat())],
     rules: offsets.flatMap((at, place) => [
       ...(LENGTH_CHECKS.includes(place) ? [`udp length < ${NAME_AT + at + domain.length} return`] : []),
-      `${lookUp(at, PIECE_BYTES, 'tsf-domain')} goto ${target}`,
+      `${lookUp([at], PIECE_BYTES, 'tsf-domain')} goto ${target}`,
     ]),
   };
 }
@@ -154,7 +160,7 @@ export function matchShortNames(target: ObjectName): readonly string[] {
 /** The condition that the name of a query begins with this label, of at most 15 characters. */
 export function hasFirstLabel(label: string): string {
   const width = 1 + label.length;
-  return `${folded(0, width)} == ${element(foldedBytes(label), 0, width)}`;
+  return `${folded(0, width)} == 0x${foldedBytes(label).toString('hex', 0, width)}`;
 }
 
 /** The rules that jump to the chain `target` if exactly one label follows the label `first`. Needs TYPES_SET. */
@@ -169,26 +175,31 @@ export function matchSecondLabel(first: string, target: ObjectName): readonly st
 
 /** A key that stands for a query's first label, where `condition` matches that label's length. */
 interface LabelKey {
-  readonly length: number;
   readonly condition: string;
   readonly key: string;
-  /** The type of a set of such keys. */
-  readonly type: string;
 }
 
 /**
- * The keys hold a label's length and up to six characters. Each length has its own width, because nft lists a mask that
- * clears whole bytes in a form that it cannot load. They hold no address, because nft 1.0.2 cannot concatenate raw bytes.
+ * The keys are hashes of a label's length and up to six characters. They hold no address, because nft 1.0.2 cannot
+ * concatenate a hash.
  */
 export const FIRST_LABEL_KEYS: readonly LabelKey[] = Array.from({ length: KEY_CHARACTERS }, (_, index) => {
   const length = index + 1;
   return {
-    length,
     condition: `${payload(0, 1)} ${length === KEY_CHARACTERS ? '>= ' : ''}${length}`,
-    key: folded(0, 1 + length),
-    type: `typeof ${payload(0, 1 + length)}`,
+    key: hashed(0, 1 + length),
   };
 });
+
+/** The set of the keys of held queries. */
+export const SOUGHT_SET: ObjectName = 'tsf-sought';
+
+/** The sets in which 2.0.0 kept those keys: one for each length, with the bytes themselves. */
+export const FORMER_LABEL_SETS: FormerSets = {
+  names: FIRST_LABEL_KEYS.map((_, index) => `${SOUGHT_SET}-${index + 1}` as const),
+  convert: (element) =>
+    element.replace(/^(0x[\da-f]+|\d+)/, (key) => hashOf(Buffer.from(BigInt(key).toString(16), 'hex'))),
+};
 
 /** Where the pieces of a name begin. The last piece ends with the name, and may overlap the one before. */
 function pieceOffsets(length: number): readonly number[] {
@@ -196,8 +207,8 @@ function pieceOffsets(length: number): readonly number[] {
   return Array.from({ length: Math.ceil(length / PIECE_BYTES) }, (_, i) => Math.min(i * PIECE_BYTES, last));
 }
 
-function pieceSet(name: ObjectName, width: number, elements: NamedSet['elements']): NamedSet {
-  return { name, declaration: [`typeof ${payload(0, width)}`], elements };
+function hashesSet(name: ObjectName, elements: NamedSet['elements']): NamedSet {
+  return { name, declaration: ['type integer'], elements };
 }
 
 /** A name as it is in a query, with the case bit set in every byte. */
@@ -207,12 +218,25 @@ function foldedBytes(name: string): Buffer {
   return bytes;
 }
 
-function element(bytes: Buffer, at: number, width: number): string {
-  return `0x${bytes.toString('hex', at, at + width)}`;
+/** The set elements for the piece of a name that begins at `at`. */
+function pieceElements(name: Buffer, at: number): readonly string[] {
+  return SEEDS.map((seed) => hashOf(name.subarray(at, at + PIECE_BYTES), seed));
 }
 
-function lookUp(at: number, width: number, set: ObjectName, operator = '=='): string {
-  return `${folded(at, width)} ${operator} @${set}`;
+/** The condition that `set` has the pieces of a query's name that begin at these offsets. */
+function lookUp(offsets: readonly number[], width: number, set: ObjectName): string {
+  const lookups = SEEDS.flatMap((seed) => offsets.map((at) => `${hashed(at, width, seed)} @${set}`));
+  return lookups.slice(0, LOOKUPS_MAX).join(' ');
+}
+
+/** What `hashed` gives for these bytes. The kernel scales a hash to its modulus, which here takes 1 from all but 0. */
+function hashOf(bytes: Buffer, seed = 0): string {
+  return String(Math.max(0, jhash(bytes, seed) - 1));
+}
+
+/** The hash of `folded`. */
+function hashed(at: number, width: number, seed = 0): string {
+  return `jhash ${folded(at, width)} mod ${HASH_MODULUS} seed 0x${seed.toString(16)}`;
 }
 
 /** Like `payload`, with the case bit set in every byte. */
