@@ -15,6 +15,7 @@ import { databaseTable, measureDatabase } from './database-size.ts';
 import { measureDataPlane, SHORT_DATA_PLANE, WHOLE_DATA_PLANE } from './dataplane.ts';
 import { measureDiscovery } from './discovery.ts';
 import { compareWithEtcd } from './etcd-comparison.ts';
+import { firstPacketsTable, measureFirstPackets } from './first-packets.ts';
 import { measureFleet, SHORT_FLEET, WHOLE_FLEET } from './fleet.ts';
 import { fleetEventTable, measureFleetEvents } from './fleet-events.ts';
 import { jobsTable, measureJobs } from './jobs.ts';
@@ -94,6 +95,7 @@ const ports = isAsked('ports') && { ports: await measurePorts() };
 const changes = isAsked('changes') ? await measureChanges(values, progress) : [];
 const churn = isAsked('churn') ? await measureChurn(values, progress) : [];
 const jobs = isAsked('jobs') ? await measureJobs(values, progress) : [];
+const firstPackets = isAsked('first-packets') ? await measureFirstPackets(values, progress) : [];
 const operations = isAsked('operations') ? await measureOperations(values, progress) : [];
 const sizes = isAsked('sizes') ? await measureSizes(progress) : [];
 const database = isAsked('database') ? await measureDatabase(isShort, progress) : [];
@@ -132,6 +134,7 @@ const figures = {
   ...(changes.length > 0 && { changes }),
   ...(churn.length > 0 && { churn }),
   ...(jobs.length > 0 && { jobs }),
+  ...(firstPackets.length > 0 && { firstPackets }),
   ...(operations.length > 0 && { operations }),
   ...(sizes.length > 0 && { sizes }),
   ...(database.length > 0 && { database }),
@@ -153,6 +156,7 @@ process.stderr.write(
     changesTable(changes) +
     churnTable(churn) +
     jobsTable(jobs) +
+    firstPacketsTable(firstPackets) +
     sizesTable(sizes) +
     databaseTable(database) +
     movesTable(moves) +
