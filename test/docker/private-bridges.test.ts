@@ -52,6 +52,22 @@ test.for(CLIENT_HOSTS)(
   },
 );
 
+test.for(CLIENT_HOSTS)(
+  'on host %s, another host reaches the container on both networks, whose neighbour cannot use its address',
+  async (on) => {
+    const format = '{{.NetworkSettings.Networks.tsflannel.IPAddress}}';
+    const source = (await host(on).engine.docker(['inspect', '--format', format, 'both'])).trim();
+    await listen(await namespaceOf(on, 'both'));
+    expect(await seenAs(server.namespace, source)).toBe(server.address);
+
+    const from = await namespaceOf(on, 'outside');
+    await from.ip(`address add ${source}/32 dev lo`);
+    expect(await arrives({ from, to: server.namespace, source, destination: server.address }, false)).toBe(
+      false,
+    );
+  },
+);
+
 test("published ports stay open at each of the other host's addresses", async () => {
   const outside = await namespaceOf('a', 'outside');
   const inSubnet = ['0', '1'].map((last) => server.address.replace(/\d+$/, last));

@@ -87,6 +87,7 @@ export const PIECES: readonly Piece[] = [
       'docker/returns': ['lab/scenarios/connections', 'unit/diagnose/connections/', 'unit/ui/faults'],
       'docker/stopped-docker': ['docker/real-engine', 'docker/service'],
       'docker/stopping': ['docker/services', 'integration/runtime/engine/engine-watcher'],
+      'docker/two-networks': ['docker/private-bridges'],
     },
     longSteps: {
       'docker/services': {

@@ -7,6 +7,7 @@ import type { Outcome } from '../../linux/firewall/outcome.ts';
 import type { Ruleset } from './inspection/evaluator.ts';
 import type { FirewallConfig, FirewallNetwork } from './rules/config.ts';
 import type { DockerBridges } from './rules/foreign/kernel-rules.ts';
+import type { OtherInterface } from './rules/main/also-shared.ts';
 import type { FilteredSubnet } from './rules/main/subnet-filter.ts';
 
 export interface Firewall {
@@ -31,6 +32,11 @@ export interface Firewall {
    * the host's original settings is damaged.
    */
   apply(config: FirewallConfig): Promise<Outcome>;
+  /**
+   * Lets exactly these interfaces send as containers of the shared network. Does not wait for a running `apply`, because a
+   * starting container is about to send.
+   */
+  permit(interfaces: readonly OtherInterface[]): Promise<void>;
   /**
    * The packet counts of the subnets in `FirewallConfig.counted`; null if nothing is counted. At most one packet a
    * second is counted. Probes and fast-path packets are not counted. The counts may restart from zero at any time.

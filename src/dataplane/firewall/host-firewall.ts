@@ -14,7 +14,6 @@ import { RecentRepairs } from '../../lib/collections/recent-repairs.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
-import { type Mac, parseMac } from '../../lib/net/mac.ts';
 import { type Exec, exec } from '../../linux/firewall/exec.ts';
 import type { IptablesLack } from '../../linux/firewall/iptables/iptables-text.ts';
 import { NftTables } from '../../linux/firewall/nft/nft-tables.ts';
@@ -28,6 +27,7 @@ import { cachingExec } from '../../linux/firewall/tool-cache.ts';
 import type { NftablesCounters } from '../../linux/netlink/firewall/nftables.ts';
 import { procSysctls, type Sysctls } from '../../linux/proc/sysctl.ts';
 import { broadcastArp } from '../../linux/sockets/arp.ts';
+import { AlsoShared } from './drivers/also-shared.ts';
 import type { DeparturesBootFilter, NetworksBootFilter, SubnetBootFilter } from './drivers/boot-filter.ts';
 import { Failures } from './drivers/failures.ts';
 import { FamilyDrivers } from './drivers/family-drivers.ts';
@@ -48,8 +48,8 @@ import { findForeignBridges } from './rules/common/bridged-frames.ts';
 import { type FirewallConfig, familyOf, localNetworks } from './rules/config.ts';
 import type { Departures } from './rules/departure-filter.ts';
 import type { DockerBridges } from './rules/foreign/kernel-rules.ts';
+import type { OtherInterface } from './rules/main/also-shared.ts';
 import { findLocalBridges } from './rules/main/local-bridges.ts';
-import { ALSO_SHARED_SET, alsoSharedMacs } from './rules/main/private-bridges.ts';
 import { restrictedNetworks } from './rules/restricted/restriction-tables.ts';
 import { withNetworks } from './rules/variants.ts';
 import { distinct, NO_RESULT, RulesPass, type RulesResult } from './rules-pass.ts';
@@ -142,8 +142,7 @@ export class HostFirewall implements Firewall {
   #foreignChecker: Worker | null = null;
   /** The input of the last `apply`; null before the first, and after `remove`. */
   #input: Input | null = null;
-  /** The previous agent's `alsoShared`. It holds until the runtime responds, so that a restart cuts no container off. */
-  #inheritedShared: readonly Mac[] = [];
+  readonly #alsoShared = new AlsoShared((family) => this.#families[family].main.claim);
   readonly #iptablesRepairs = new RecentRepairs();
   readonly #enqueue = serial();
 
@@ -227,11 +226,7 @@ export class HostFirewall implements Firewall {
 
   inherit(families: readonly Family[], networks: readonly NetworkNeeds[]): Promise<Inherited> {
     return this.#enqueue(async () => {
-      const earlier = await Promise.all(FAMILIES.map((f) => this.#families[f].main.claim.inspect()));
-      this.#inheritedShared = [
-        ...new Set(earlier.flatMap((table) => table.elements(ALSO_SHARED_SET))),
-      ].flatMap((text) => parseMac(text) ?? []);
-
+      await this.#alsoShared.inherit();
       const unfiltered: Family[] = [];
       for (const f of families) if (!(await this.#families[f].hasMainTable())) unfiltered.push(f);
       const mayHaveNetworks = networks.length > 0 && (await this.#families[4].hasMainTable());
@@ -241,6 +236,10 @@ export class HostFirewall implements Firewall {
 
   apply(config: FirewallConfig): Promise<Outcome> {
     return this.#enqueue(() => this.#apply(config));
+  }
+
+  permit(interfaces: readonly OtherInterface[]): Promise<void> {
+    return this.#alsoShared.set(interfaces);
   }
 
   carried(): ReadonlyMap<Cidr, bigint> | null {
@@ -380,7 +379,6 @@ export class HostFirewall implements Firewall {
       ...given,
       foreignBridges: findForeignBridges(given, interfaces.links),
       localBridges: findLocalBridges(given, interfaces.links),
-      alsoShared: given.engine === null ? this.#inheritedShared : alsoSharedMacs(given),
     };
     if (!restrictedNetworks(given).some(({ egress }) => egress === 'internet')) return config;
     const memberIps = given.families.flatMap((family) => family.memberIps);

@@ -9,6 +9,7 @@ import {
   type FirewallConfig,
   type FirewallFamily,
   type FirewallNetwork,
+  familyOf,
   formerSubnets,
   localNetworks,
 } from '../../../src/dataplane/firewall/rules/config.ts';
@@ -23,6 +24,7 @@ import {
   type RoutingZones,
   routingRules,
 } from '../../../src/dataplane/firewall/rules/iptables/routing-filter.ts';
+import { alsoSharedContents } from '../../../src/dataplane/firewall/rules/main/also-shared.ts';
 import { ingressFilterTables } from '../../../src/dataplane/firewall/rules/main/ingress-filter.ts';
 import { mainTable, type TableNeeds } from '../../../src/dataplane/firewall/rules/main/main-table.ts';
 import { subnetFilterTables } from '../../../src/dataplane/firewall/rules/main/subnet-filter.ts';
@@ -41,6 +43,7 @@ import { FAMILIES, toIp } from '../../../src/lib/net/ip.ts';
 import { localMac } from '../../../src/lib/net/mac.ts';
 import { NO_CHAINS, transaction } from '../../../src/linux/firewall/iptables/iptables-text.ts';
 import type { Table, TableName } from '../../../src/linux/firewall/nft/nft-description.ts';
+import { withContents } from '../../../src/linux/firewall/nft/set-contents.ts';
 import { balancingTables } from '../../../src/services/addresses/balancing-table.ts';
 import { type Interception, namesTables } from '../../../src/services/dns/intercept/ruleset.ts';
 import { ipv4Tables, ipv6Tables } from '../../../src/services/policy/egress/egress-table.ts';
@@ -115,7 +118,6 @@ const VXLAN = { port: 8472, vni: 1 };
 
 /** A dual-stack host with VXLAN, a draining subnet and every option. */
 export const PLAIN: FirewallConfig = {
-  alsoShared: [mac(20), mac(21)],
   families: [
     {
       ...IPV4,
@@ -185,6 +187,17 @@ const NEEDS: TableNeeds = {
   },
   acceptMark: { value: 0x4000_0000, mask: 0x4000_0000 },
 };
+
+const OTHER_INTERFACES = [20, 21].map((n) => ({
+  mac: mac(n),
+  shared: [toIp(`10.5.1.${n}`), toIp(`fd05:0:0:1::${n}`)],
+}));
+
+function filledMainTables(config: FirewallConfig): readonly Table[] {
+  return config.families.map((family) =>
+    withContents(mainTable(config, family, NEEDS), alsoSharedContents(OTHER_INTERFACES, familyOf(family))),
+  );
+}
 
 const INTERCEPTION: Interception = {
   subnets: [IPV4.subnet, IPV6.subnet],
@@ -295,8 +308,8 @@ function withFlannelRules(config: FirewallConfig, needs: TableNeeds = NEEDS): re
 /** The samples of each table, by the name of their file. The compiler demands an entry for a new table. */
 export const NFT_SAMPLES: Record<TableName, Record<string, readonly Table[]>> = {
   tsflannel: {
-    main: PLAIN.families.map((family) => mainTable(PLAIN, family, NEEDS)),
-    'main-encrypted': ENCRYPTED.families.map((family) => mainTable(ENCRYPTED, family, NEEDS)),
+    main: filledMainTables(PLAIN),
+    'main-encrypted': filledMainTables(ENCRYPTED),
     'main-flannel': withFlannelRules(PLAIN),
     'main-flannel-without-iptables': withFlannelRules(PLAIN, { ...NEEDS, lacksIptablesNat: true }),
     'main-flannel-encrypted': withFlannelRules(ENCRYPTED),

@@ -11,6 +11,7 @@ export const firewall: Firewall = {
   check: async () => undefined,
   inherit: async () => ({ unfiltered: [], bridges: [] }),
   apply: async () => 'unchanged',
+  permit: async () => undefined,
   recheck: async () => true,
   readForeignRules: async () => ({ iptables: [], nftables: [] }),
   carried: () => null,

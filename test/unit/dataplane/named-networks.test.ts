@@ -52,6 +52,7 @@ function start(kernel: FakeKernel, apply: Firewall['apply'] = async () => 'uncha
       onChange: () => () => undefined,
       check: async () => undefined,
       inherit: async (_, networks) => ({ unfiltered: [], bridges: networks.map(({ bridge }) => bridge) }),
+      permit: async () => undefined,
       recheck: async () => true,
       checkedRules: () => null,
       readForeignRules: async () => ({ iptables: [], nftables: [] }),

@@ -15,7 +15,13 @@ test.each([
   async (_, Feature) => {
     const set = vi.fn();
     const tables = {
-      claim: () => ({ set, choice: 0, error: null, inspect: async () => new TableContent('') }),
+      claim: () => ({
+        set,
+        fill: vi.fn(),
+        choice: 0,
+        error: null,
+        inspect: async () => new TableContent(''),
+      }),
       deleteElements: vi.fn(),
     };
     await using feature = new Feature({

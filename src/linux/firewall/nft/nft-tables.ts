@@ -26,6 +26,7 @@ import {
   type TableName,
 } from './nft-description.ts';
 import { dropTable } from './nft-text.ts';
+import { type SetContents, withContents } from './set-contents.ts';
 import { TableContent } from './table-content.ts';
 import { type TableWatch, TableWriter } from './table-writer.ts';
 
@@ -54,6 +55,11 @@ export interface TableClaim {
    */
   set(tables: readonly Table[], ...fallbacks: readonly Fallback[]): Promise<Outcome>;
   /**
+   * Gives these sets their elements, now and in all tables that `set` is given later. It is for elements that have another
+   * source than the rest of the table. Never rejects: see `error`.
+   */
+  fill(contents: SetContents): Promise<void>;
+  /**
    * The index of the argument of `set` that is in the kernel: 0 for `tables`, 1 for the first fallback. Null if none
    * was accepted: the kernel then keeps the earlier tables.
    */
@@ -77,6 +83,7 @@ interface Claim {
   readonly writer: TableWriter;
   /** The wanted tables, then their fallbacks. Empty until the feature has said what it wants. */
   choices: readonly [] | readonly [readonly Table[], ...Fallback[]];
+  contents: SetContents;
   outcome: Outcome;
   choice: number | null;
   error: unknown;
@@ -142,7 +149,7 @@ export class NftTables {
         this.#repairs.note([`${family} ${name}`]);
       },
     });
-    const claim: Claim = { name, families, writer, outcome: 'unchanged', ...state };
+    const claim: Claim = { name, families, writer, contents: {}, outcome: 'unchanged', ...state };
     const isReplaced = (other: Claim): boolean =>
       other.name === name && isDeepStrictEqual(other.families, families);
     this.#claims = [...this.#claims.filter((other) => !isReplaced(other)), claim];
@@ -159,6 +166,11 @@ export class NftTables {
     };
     return {
       set,
+      fill: async (contents) => {
+        if (isDeepStrictEqual(contents, claim.contents)) return;
+        claim.contents = contents;
+        await this.#enqueue(() => this.#sync(claim));
+      },
       inspect: () => this.#inspect(families[0], name),
       get choice() {
         return claim.choice;
@@ -295,7 +307,7 @@ export class NftTables {
     let error: unknown = null;
     for (const [choice, tables] of [...claim.choices.entries()].slice(first)) {
       try {
-        await claim.writer.write(tablesOf(tables));
+        await claim.writer.write(tablesOf(tables).map((table) => withContents(table, claim.contents)));
         return { choice, error };
       } catch (failure) {
         error ??= failure;

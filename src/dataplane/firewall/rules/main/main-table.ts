@@ -47,6 +47,7 @@ import {
   tunnelDevice,
   uplinks,
 } from '../config.ts';
+import { sharedSourceLookup } from './also-shared.ts';
 import { flannelNatChain } from './flannel-nat.ts';
 import { type GatewayFilter, type GatewayNeeds, gatewayFilter, NO_GATEWAY_FILTER } from './gateway-filter.ts';
 import { crossing } from './ingress-filter.ts';
@@ -101,16 +102,17 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
   const former = formerSubnets(config, family);
   const context: Context = { config, family, f, ip, uplinks: uplinks(config, family), former };
   const lookups = sourceLookups(peerSources(config, family), f);
+  const checksSources = config.flannelRules === undefined || family.clearTextPeers !== undefined;
   const sets = [
     hashSet('tsf-members', type, memberAddresses(family)),
     ...(family.natAddresses ? [hashSet('tsf-nat-addresses', type, family.natAddresses)] : []),
     ...lookups.map((lookup) => lookup.set),
+    ...(checksSources ? [sharedSourceLookup(f).set] : []),
     ...clamping(config.clamps, f).sets,
     ...(family.clearTextPeers ? [hashSet('tsf-direct-peers', type, family.clearTextPeers)] : []),
     ...(former.length > 0 ? [intervalSet('tsf-former-subnets', type, former)] : []),
     ...(family.allowedSources ? [intervalSet('tsf-allowed-sources', type, family.allowedSources)] : []),
   ];
-  const checksSources = config.flannelRules === undefined || family.clearTextPeers !== undefined;
   const bridged = exemptBridged(
     checksSources ? config : { ...config, foreignBridges: [] },
     ip,
@@ -120,8 +122,6 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
   const filters = config.flannelRules ? { ...needs, ...NO_FILTERS } : needs;
   const ingress = ingressFilter(context, filters);
   const gateway = filters.gateway ? gatewayFilter(context, filters.gateway) : NO_GATEWAY_FILTER;
-  const usesLocalBridges =
-    filters.filterSubnet || (gateway !== NO_GATEWAY_FILTER && filters.gateway !== 'open');
   const tagging = requestTagging(context);
 
   const chains = [
@@ -132,7 +132,7 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
       : baseChain('tsf-prerouting', PREROUTING.sources, agentProbeJumps(context)),
     ...marksChain(context, needs.acceptMark),
     ...inputChain(context, needs, bridged),
-    ...(usesLocalBridges ? [localBridgesChain(config.localBridges)] : []),
+    ...(checksSources ? [localBridgesChain(config.localBridges)] : []),
     ...ingress.chains,
     ...gateway.chains,
     ...forwardChains(context, ingress, gateway, bridged, tagging),
@@ -170,6 +170,7 @@ function preroutingChain(context: Context, lookups: readonly SetLookup[], bridge
     ...agentProbeJumps(context),
     ...knownSources(context, lookups),
     ...bridged.prerouting,
+    sharedSourceLookup(context.f).rule,
     ...forgedSources(context),
   ]);
 }

@@ -156,6 +156,18 @@ describe('a table that nft refuses', () => {
   });
 });
 
+test('a filled set has its elements at once, and in each table that is set later', async () => {
+  const host = new FakeHost();
+  const claim = new NftTables(host.exec, null).claim(TABLE, ['ip']);
+  const sets: readonly NamedSet[] = [{ name: 'tsf-filled', declaration: ['type ipv4_addr'], elements: [] }];
+  await claim.fill({ 'tsf-filled': ['192.0.2.1'] });
+  expect(host.nft).toBeNull();
+  await claim.set([{ ...WANTED, sets }]);
+  expect(host.nft).toContain('elements = { 192.0.2.1 }');
+  await claim.fill({ 'tsf-filled': ['192.0.2.2'] });
+  expect(host.nft).toContain('elements = { 192.0.2.2 }');
+});
+
 test('the periodic check repairs damage that no event has reported, and reads nothing while no rule changes', async () => {
   vi.useFakeTimers();
   const host = new FakeHost();

@@ -1,34 +1,41 @@
 import { expect, test } from 'vitest';
-import { alsoSharedMacs } from '../../../../../../src/dataplane/firewall/rules/main/private-bridges.ts';
+import {
+  alsoSharedContents,
+  otherInterfaces,
+} from '../../../../../../src/dataplane/firewall/rules/main/also-shared.ts';
 import { toCidr } from '../../../../../../src/lib/net/cidr.ts';
-import { toIp } from '../../../../../../src/lib/net/ip.ts';
+import { type Family, toIp } from '../../../../../../src/lib/net/ip.ts';
 import type { Mac } from '../../../../../../src/lib/net/mac.ts';
-import { firewallConfig, firewallFamily } from '../../../../../support/samples/firewall-config.ts';
 
-/** The MACs that pass the filter. Each container is given as its addresses, whose last byte is that of the MAC too. */
-function exempt(...containers: readonly (readonly string[])[]): readonly string[] {
-  const multihomed = containers.map((addresses) =>
-    addresses.map((ip) => ({ addresses: [toIp(ip)], mac: `02:00:00:00:00:${ip.slice(-2)}` as Mac })),
+const SUBNETS = ['10.5.1.0/24', '10.5.9.0/24', 'fd05:0:0:1::/64'].map(toCidr);
+
+/** The elements of the two sets. Each interface is given as its addresses, whose last two digits end its MAC too. */
+function elements(family: Family, ...containers: readonly (readonly string[])[]): unknown {
+  const interfaces = containers.map((container) =>
+    container.map((text) => ({
+      addresses: text.split(' ').map(toIp),
+      mac: `02:00:00:00:00:${text.slice(-2)}` as Mac,
+    })),
   );
-  return alsoSharedMacs(
-    firewallConfig({
-      families: [firewallFamily({ draining: [toCidr('10.5.9.0/24')] })],
-      engine: { version: '28.2.1', firewallBackend: 'iptables', networks: [], multihomed },
-    }),
-  );
+  return Object.values(alsoSharedContents(otherInterfaces(interfaces, SUBNETS), family));
 }
 
-test('a container on the shared network passes the filter from its private networks', () => {
-  expect(exempt(['172.19.0.12', '10.5.1.10', '172.18.0.11'])).toEqual([
-    '02:00:00:00:00:11',
-    '02:00:00:00:00:12',
+test('a container on the shared network may send from each private network, also with its shared address', () => {
+  expect(elements(4, ['172.19.0.12', '10.5.1.10', '172.18.0.11'])).toEqual([
+    ['02:00:00:00:00:11', '02:00:00:00:00:12'],
+    ['02:00:00:00:00:11 . 10.5.1.10', '02:00:00:00:00:12 . 10.5.1.10'],
   ]);
 });
 
-test('a container in a draining subnet passes too', () => {
-  expect(exempt(['10.5.9.10', '172.18.0.11'])).toEqual(['02:00:00:00:00:11']);
+test('each table gets the shared address of its family, from any of the subnets', () => {
+  const container = ['10.5.9.10 fd05:0:0:1::10', '172.18.0.11'];
+  expect(elements(4, container)).toEqual([['02:00:00:00:00:11'], ['02:00:00:00:00:11 . 10.5.9.10']]);
+  expect(elements(6, container)).toEqual([['02:00:00:00:00:11'], ['02:00:00:00:00:11 . fd05:0:0:1::10']]);
 });
 
 test('a container on two private networks does not pass, although its neighbour does', () => {
-  expect(exempt(['172.18.0.20', '172.19.0.21'], ['10.5.1.10', '172.18.0.11'])).toEqual(['02:00:00:00:00:11']);
+  expect(elements(4, ['172.18.0.20', '172.19.0.21'], ['10.5.1.10', '172.18.0.11'])).toEqual([
+    ['02:00:00:00:00:11'],
+    ['02:00:00:00:00:11 . 10.5.1.10'],
+  ]);
 });

@@ -40,11 +40,22 @@ describe('the nftables table', () => {
       		elements = { 192.0.2.11, 192.0.2.12, 192.0.2.13 }
       	}
 
+      	set tsf-also-shared-sources {
+      		type ether_addr . ipv4_addr
+      	}
+
       	chain tsf-prerouting {
       		type filter hook prerouting priority raw - 10; policy accept;
       		ip saddr != 10.5.0.0/16 accept
+      		ether saddr . ip saddr @tsf-also-shared-sources iifname != "tsfl-*" jump tsf-local-bridges
       		iifname "eth0" drop
       		fib saddr . iif oif missing drop
+      	}
+
+      	chain tsf-local-bridges {
+      		iifname { "docker0", "tsfl0" } accept
+      		iifname "br-*" accept
+      		iifname "podman*" accept
       	}
 
       	chain tsf-postrouting {
@@ -155,6 +166,10 @@ describe('dual-stack firewall rules', () => {
       		elements = { "wg0" . 10.5.3.0 }
       	}
 
+      	set tsf-also-shared-sources {
+      		type ether_addr . ipv4_addr
+      	}
+
       	set tsf-mtu-1400-24 {
       		typeof ip saddr
       		size 2
@@ -182,6 +197,7 @@ describe('dual-stack firewall rules', () => {
       		ip saddr != 10.5.0.0/16 accept
       		iifname . ether saddr . ip saddr & 255.255.255.0 @tsf-sources-24 accept
       		iifname . ip saddr & 255.255.255.0 @tsf-sources-of-any-mac-24 accept
+      		ether saddr . ip saddr @tsf-also-shared-sources iifname != "tsfl-*" jump tsf-local-bridges
       		iifname { "eth0", "flannel.1", "wg0" } drop
       		fib saddr . iif oif missing drop
       	}
@@ -281,6 +297,10 @@ describe('dual-stack firewall rules', () => {
       		elements = { "eth0" . 02:00:00:00:00:02 . fd00:5:2:: }
       	}
 
+      	set tsf-also-shared-sources {
+      		type ether_addr . ipv6_addr
+      	}
+
       	set tsf-mtu-1430-64 {
       		typeof ip6 saddr
       		size 1
@@ -308,6 +328,7 @@ describe('dual-stack firewall rules', () => {
       		ip6 saddr != fd00:5::/32 accept
       		iifname . ether saddr . ip6 saddr & ffff:ffff:ffff:ffff:: @tsf-sources-64 accept
       		icmpv6 type { nd-router-solicit, nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert } accept
+      		ether saddr . ip6 saddr @tsf-also-shared-sources iifname != "tsfl-*" jump tsf-local-bridges
       		iifname { "eth0", "flannel-v6.1" } drop
       		fib saddr . iif oif missing drop
       	}

@@ -1,0 +1,72 @@
+/**
+ * The sets of the main table that admit the shared network's containers from their other bridges. Such a container has
+ * a route only to its host's subnet, so all that it sends to other hosts follows its default route: its own connections
+ * with its private address, and its replies with its shared one. Pure.
+ *
+ * The sets have MACs. Unlike an address, a MAC does not pass to the next container, except with Docker before 28. Their
+ * elements are no part of the table's description, because they must not wait for a pass of the firewall.
+ */
+import { type Cidr, cidrContains } from '../../../../lib/net/cidr.ts';
+import { type Family, type Ip, ipFamily } from '../../../../lib/net/ip.ts';
+import type { Mac } from '../../../../lib/net/mac.ts';
+import { FAMILY_WORDS, growingSet, type SetLookup } from '../../../../linux/firewall/nft/nft-text.ts';
+import { ANY_BRIDGE } from '../networks/bridge-filter.ts';
+import { LOCAL_BRIDGES_CHAIN } from './local-bridges.ts';
+
+/** The MACs that pass the private-bridge filter. */
+export const ALSO_SHARED_SET = 'tsf-also-shared';
+/** Each of those MACs, with the shared address that it may use as its source. */
+export const SHARED_SOURCES_SET = 'tsf-also-shared-sources';
+
+export interface ContainerInterface {
+  readonly addresses: readonly Ip[];
+  readonly mac?: Mac;
+}
+
+/** An interface that a container of the shared network has on another network. */
+export interface OtherInterface {
+  readonly mac: Mac;
+  /** The container's addresses on the shared network. */
+  readonly shared: readonly Ip[];
+}
+
+/** Finds the other interfaces of the containers that have an address in `subnets`. Each container is given as its interfaces. */
+export function otherInterfaces(
+  containers: readonly (readonly ContainerInterface[])[],
+  subnets: readonly Cidr[],
+): readonly OtherInterface[] {
+  const isShared = (ip: Ip): boolean => subnets.some((subnet) => cidrContains(subnet, ip));
+  return containers.flatMap((interfaces) => {
+    const shared = interfaces.flatMap(({ addresses }) => addresses.filter(isShared));
+    if (shared.length === 0) return [];
+    return interfaces.flatMap(({ mac, addresses }) =>
+      mac && addresses.length > 0 && !addresses.some(isShared) ? { mac, shared } : [],
+    );
+  });
+}
+
+/** The elements of both sets in the table of one family. */
+export function alsoSharedContents(
+  interfaces: readonly OtherInterface[],
+  family: Family,
+): Record<typeof ALSO_SHARED_SET | typeof SHARED_SOURCES_SET, readonly string[]> {
+  const sources = interfaces.flatMap(({ mac, shared }) =>
+    shared.filter((ip) => ipFamily(ip) === family).map((ip) => `${mac} . ${ip}`),
+  );
+  return {
+    [ALSO_SHARED_SET]: [...new Set(interfaces.map(({ mac }) => mac))].sort(),
+    [SHARED_SOURCES_SET]: [...new Set(sources)].sort(),
+  };
+}
+
+/**
+ * Exempts a container's shared address from the reverse path check. It holds only on the runtime's own bridges, so that a
+ * machine on a LAN gains nothing by the MAC, and a named network stays isolated.
+ */
+export function sharedSourceLookup(family: Family): SetLookup {
+  const { ip, type } = FAMILY_WORDS[family];
+  return {
+    set: growingSet(SHARED_SOURCES_SET, `ether_addr . ${type}`, []),
+    rule: `ether saddr . ${ip} saddr @${SHARED_SOURCES_SET} iifname != ${ANY_BRIDGE} jump ${LOCAL_BRIDGES_CHAIN}`,
+  };
+}

@@ -1,0 +1,162 @@
+/**
+ * A container on host a has its default route on a private bridge, and is on the shared network too. Host b is on a's LAN,
+ * d is behind VXLAN, and c is a machine in `AllowedSources`.
+ */
+import { describe, expect, test } from 'vitest';
+import { type DockerContainer, ENGINES, type Engine, startEngine } from '../support/docker/docker-engine.ts';
+import { until } from '../support/eventually.ts';
+import type { Agent } from '../support/lab/agent.ts';
+import {
+  addIpv6,
+  configFile,
+  DUAL_STACK,
+  fourHosts,
+  type Hosts,
+  startCluster,
+} from '../support/lab/cluster.ts';
+import { connectPair, Echo } from '../support/lab/echo.ts';
+import type { Container } from '../support/lab/lab.ts';
+import type { Namespace } from '../support/lab/namespace.ts';
+import { ARRIVES_MS, arrives, isBlocked, listen, seenAs } from '../support/lab/sockets.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+
+const VARIANTS = [
+  { shared: 'tsflannel', engine: ENGINES.at(-1), hasFastPath: true },
+  { shared: 'bridge', engine: ENGINES.at(-1), hasFastPath: false },
+  { shared: 'tsflannel', engine: ENGINES[0], hasFastPath: false },
+  { shared: 'bridge', engine: ENGINES[1], hasFastPath: true },
+];
+/** Docker takes the default route from the first dual-stack network by name. */
+const PRIVATE = 'app_default';
+const GATEWAYS = ['172.30.0.1', 'fd00:30::1'];
+
+describe.each(VARIANTS)('on $shared, with Docker $engine.version, fast path $hasFastPath', (variant) => {
+  let hosts: Hosts;
+  let a: Agent;
+  let engine: Engine;
+  let both: DockerContainer;
+  /** Its addresses on the shared network. */
+  let addresses: readonly string[];
+  let remote: readonly Container[];
+
+  useLab(async (lab) => {
+    hosts = await fourHosts(lab);
+    await addIpv6(hosts);
+    const AllowedSources = [`${hosts.c.address}/32`, '2001:db8:1::13/128'];
+    const config = configFile(hosts.a, { ...DUAL_STACK, AllowedSources, FastPath: variant.hasFastPath });
+    const { agent } = await startCluster([hosts.a, hosts.b, hosts.d], ['--config', config]);
+    a = agent('a');
+    const isDocker0 = variant.shared === 'bridge';
+    const flags = isDocker0 ? (await a.cli(['docker-opts'])).stdout.trim().split(/\s+/) : [];
+    engine = await startEngine(a.host.netns, a.host.directory, flags, variant.engine);
+    if (!isDocker0) await a.json(['docker-opts', '--apply', '--timeout', '60s']);
+    await docker(`network create --ipv6 --subnet 172.30.0.0/24 --subnet fd00:30::/64 ${PRIVATE}`);
+
+    await docker(`create -it --name both --network ${PRIVATE} busybox`);
+    await docker(`network connect ${variant.shared} both`);
+    await docker('start both');
+    both = await engine.container('both');
+    const format = `{{with .NetworkSettings.Networks.${variant.shared}}}{{.IPAddress}},{{.GlobalIPv6Address}}{{end}}`;
+    addresses = (await engine.docker(['inspect', '--format', format, 'both'])).trim().split(',');
+    await listen(both.namespace);
+
+    remote = [await agent('b').container(lab), await agent('d').container(lab)];
+    const [ipv4, ipv6] = a.subnets;
+    await hosts.c.configure([
+      `route add ${ipv4} via ${hosts.a.address}`,
+      `route add ${ipv6} via 2001:db8:1::11`,
+    ]);
+  });
+
+  function docker(line: string): Promise<string> {
+    return engine.docker(line.split(' '));
+  }
+
+  /** For each family, whether a datagram with the shared address of `both` gets from `from` to a container of host b. */
+  async function passesAsBoth(from: Namespace, isExpected: boolean): Promise<readonly boolean[]> {
+    const [to] = remote as readonly [Container];
+    const results = [];
+    for (const [at, source] of addresses.entries())
+      results.push(await arrives({ from, to, source, destination: to.addresses[at] ?? '' }, isExpected));
+    return results;
+  }
+
+  async function borrowAddresses(by: Namespace): Promise<void> {
+    await by.configure([`address add ${addresses[0]}/32 dev lo`, `address add ${addresses[1]}/128 dev lo`]);
+  }
+
+  test("other hosts' containers reach it with their own addresses, although it replies through its private bridge", async () => {
+    for (const client of remote) {
+      for (const [at, address] of addresses.entries()) {
+        expect(await both.namespace.ip(`route get ${client.addresses[at]}`)).toContain(`via ${GATEWAYS[at]}`);
+        expect(await seenAs(client, address)).toBe(client.addresses[at]);
+        using udp = await Echo.open(client, both.namespace, address, { protocol: 'udp' });
+        expect(await udp.echoes(ARRIVES_MS)).toBe(true);
+      }
+    }
+  });
+
+  test("other hosts' programs and allowed sources reach it, and other machines do not", async () => {
+    const { b, c, d, router } = hosts;
+    await router.configure([
+      `route add ${a.subnets[0]} via ${hosts.a.address}`,
+      `route add ${a.subnets[1]} via 2001:db8:1::11`,
+    ]);
+    for (const address of addresses) {
+      for (const client of [b, c, d]) expect(await seenAs(client, address)).not.toBe('');
+      expect(await isBlocked(router, address)).toBe(true);
+    }
+  });
+
+  test("a long stream passes in both directions, although the private bridge's MTU exceeds the tunnel's", async () => {
+    for (const from of [...remote, hosts.c]) {
+      for (const address of addresses) {
+        const { client, server } = await connectPair(from, both.namespace, address);
+        server.pipe(server);
+        client.resume().write(Buffer.alloc(4 << 20));
+        await until('the data has come back', () => client.bytesRead === 4 << 20);
+        for (const socket of [client, server]) socket.destroy();
+      }
+    }
+  });
+
+  test('a neighbour on the private network gains nothing by using its shared address', async () => {
+    const { namespace } = await engine.runContainer('neighbour', [`--network=${PRIVATE}`]);
+    await borrowAddresses(namespace);
+    expect(await passesAsBoth(both.namespace, true)).toEqual([true, true]);
+    expect(await passesAsBoth(namespace, false)).toEqual([false, false]);
+    await docker('rm --force neighbour');
+  });
+
+  test('nor does a neighbour that is on both networks itself', async () => {
+    const { namespace } = await engine.runContainer('neighbour', [`--network=${PRIVATE}`]);
+    await docker(`network connect ${variant.shared} neighbour`);
+    const [to] = remote as readonly [Container];
+    await until('it is permitted', () => arrives({ from: namespace, to, destination: to.address }, false));
+    await borrowAddresses(namespace);
+    expect(await passesAsBoth(namespace, false)).toEqual([false, false]);
+    await docker('rm --force neighbour');
+  });
+
+  test('it stays reachable without the agent, and under one that cannot reach Docker', async () => {
+    const [client] = remote as readonly [Container];
+    const expectReached = async (): Promise<void> => {
+      for (const [at, address] of addresses.entries())
+        expect(await seenAs(client, address)).toBe(client.addresses[at]);
+    };
+    await a.stop();
+    await expectReached();
+    await a.agent([], { env: { DOCKER_HOST: `unix://${a.host.directory}/absent.sock` } });
+    await expectReached();
+    await a.restart();
+  });
+
+  test('it loses the use of its shared address when it leaves the shared network', async () => {
+    await docker(`network disconnect ${variant.shared} both`);
+    await borrowAddresses(both.namespace);
+    await until(
+      'the addresses are closed',
+      async () => !(await passesAsBoth(both.namespace, false)).includes(true),
+    );
+  });
+});
