@@ -21,6 +21,8 @@ export interface Exit {
 export interface Session extends Disposable {
   readonly input: Writable;
   readonly output: Readable;
+  /** Resolves when the process first writes to its standard error. */
+  readonly complained: Promise<void>;
   /** Resolves once the process has ended, and its output has been read. It never rejects. */
   readonly ended: Promise<Exit>;
 }
@@ -50,6 +52,7 @@ export function sessionOf(child: ChildProcess): Session {
   return {
     input,
     output,
+    complained: new Promise((resolve) => stderr.once('data', () => resolve())),
     ended,
     [Symbol.dispose]: () => {
       child.kill('SIGKILL');

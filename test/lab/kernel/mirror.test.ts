@@ -1,13 +1,15 @@
 /** The passes of a move's copy with real rsync and a real file system, and changes that sizes and times do not reveal. */
-import { spawn } from 'node:child_process';
+import { execSync, spawn } from 'node:child_process';
 import { mkdirSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
+import { Copier } from '../../../src/cli/spread/move/copy.ts';
 import { Mirror, type Pass } from '../../../src/cli/spread/move/mirror.ts';
 import { startConfined } from '../../../src/cli/spread/move/rsync.ts';
 import { runScript, sessionOf } from '../../../src/cli/spread/session.ts';
+import type { Part } from '../../../src/services/data/move-record.ts';
 import { run } from '../../support/command.ts';
-import { listingOf } from '../../support/docker/moving-store.ts';
+import { FILL, listingOf } from '../../support/docker/moving-store.ts';
 import { until } from '../../support/eventually.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
 
@@ -20,6 +22,8 @@ for line in sys.stdin:
     pages[0] += 1
     print(flush=True)`;
 
+const WITHOUT_PRIVILEGES = ['setpriv', '--bounding-set=-all', '--inh-caps=-all'];
+
 /** A source that `script` has filled, and its mirror. `prefix` goes before each command that reads the source. */
 async function mirrored(script: string, prefix: readonly string[] = []) {
   const directory = temporaryDirectory();
@@ -27,17 +31,33 @@ async function mirrored(script: string, prefix: readonly string[] = []) {
   for (const path of [source, copy]) mkdirSync(path);
   const shell = (line: string): Promise<string> => run(['sh', '-ec', line], { cwd: source });
   await shell(script);
-  const origin = {
-    path: source,
-    start: async (words: readonly string[]) => sessionOf(spawn('env', [...prefix, ...words])),
+  /** What the service does before each listing, and once rsync has sent its first megabyte. */
+  const service = { before: '', during: '' };
+  const start = async (words: readonly string[]) => {
+    if (words[0] !== 'rsync') await shell(service.before);
+    const session = sessionOf(spawn('env', [...prefix, ...words]));
+    let bytes = 0;
+    if (words[0] === 'rsync')
+      session.output.on('data', ({ length }) => {
+        if (bytes < 1e6 && bytes + length >= 1e6) execSync(service.during || ':', { cwd: source });
+        bytes += length;
+      });
+    return session;
   };
+  const origin = { path: source, start };
+  const copier = new Copier(
+    { output: { remark: () => undefined }, terminal: { stderr: {} } } as never,
+    { origins: async () => () => origin, copyError: (_, error) => error },
+    [{ part: { service: 'db', target: '/data', origin: 'data' } as Part, path: copy }],
+    new AbortController().signal,
+  );
   const mirror = new Mirror(copy);
   const progress: (readonly number[])[] = [];
   const pass = (by: Mirror = mirror): Promise<Pass> =>
     by.update(origin, (...sizes) => progress.push(sizes), new AbortController().signal);
   const expectSame = async (): Promise<void> =>
     expect(await listingOf([copy])).toEqual(await listingOf([source]));
-  return { directory, source, copy, shell, pass, progress, expectSame };
+  return { directory, source, copy, shell, service, copier, pass, progress, expectSame };
 }
 
 test('a pass finds every hidden change, and reads no other file', async () => {
@@ -81,9 +101,40 @@ test('a new attempt receives only what differs, also in a file that a power cut 
   await expectSame();
 });
 
+test('a single pass copies all kinds of entries, with their attributes', async () => {
+  const { copier, expectSame } = await mirrored(FILL);
+  await copier.finish();
+  await expectSame();
+});
+
+test('a file that shrinks while it is read fails only the last pass', async () => {
+  const { service, copier, expectSame } = await mirrored('');
+  Object.assign(service, { before: 'head -c 12M /dev/urandom >dump', during: 'echo rows >dump' });
+  await copier.copyLive();
+  await expect(copier.finish()).rejects.toThrow('files were changed during the last pass');
+  Object.assign(service, { before: '', during: '' });
+  await copier.finish();
+  await expectSame();
+});
+
+test('a pass ends although a file with two links vanishes, and the next one completes the copy', async () => {
+  const { copy, shell, service, pass, expectSame } = await mirrored('echo rows >one');
+  const mirror = new Mirror(copy, 1_000);
+  await pass(mirror);
+  await shell('head -c 10M /dev/urandom >large; ln one two');
+  service.during = 'rm -f one';
+  expect(await pass(mirror)).toMatchObject({ flaw: null, wasDisturbed: true });
+  expect(await pass(mirror)).toMatchObject({ flaw: null, wasDisturbed: false, hasStalled: false });
+  await expectSame();
+});
+
+test('a file that cannot be read fails the passes beside a running service', async () => {
+  const { copier } = await mirrored('echo 1 >orders; chmod 0 orders', WITHOUT_PRIVILEGES);
+  await expect(copier.copyLive()).rejects.toThrow(/orders.*Permission denied/);
+});
+
 test('a directory that cannot be read is a flaw of the pass', async () => {
-  const withoutPrivileges = ['setpriv', '--bounding-set=-all', '--inh-caps=-all'];
-  const { pass } = await mirrored('mkdir tables; echo 1 >tables/orders; chmod 0 tables', withoutPrivileges);
+  const { pass } = await mirrored('mkdir tables; echo 1 >tables/orders; chmod 0 tables', WITHOUT_PRIVILEGES);
   expect((await pass()).flaw).toMatch(/tables.*Permission denied/);
 });
 

@@ -18,6 +18,7 @@ export const FILL = `
   chown -hR 70:71 .; chown 100000:100001 large; chmod 4750 large; chmod 2770 'a b'; chmod 750 .; touch rows
   setfattr -n user.type -v image/png zeros; setfattr -n trusted.id -v 7 ü; setcap cap_net_bind_service=p ü
   setfacl -m u:72:rw,g::- rows; setfacl -d -m u:72:rwx 'a b'
+  mkdir -m 3770 sticky; setfacl -m g:71:rwx sticky; setfattr -n user.rsync.%stat -v '100600 0,0 70:70' zeros
   find . -exec touch -h -d '2020-02-03 04:05:06' {} +`;
 
 export const DATABASE: object = box('trap exit TERM; sleep 1d & wait', {

@@ -10,6 +10,7 @@ import { createHash } from 'node:crypto';
 /** Covers the resolution of a file system's times. */
 const TIME_MARGIN_S = 2;
 const BLOCK_BYTES = 512;
+const STICKY_BIT = 0o1000;
 /** The longest record, which is far longer than a path can be. */
 const RECORD_LENGTH_MAX: number = 1 << 16;
 /** The most paths that are remembered of each kind. Beyond that, the next pass reads every file. */
@@ -20,16 +21,17 @@ const REMOTE_FILE_SYSTEM: RegExp = /^(nfs|cifs|smb|ceph|fuse$|fuseblk|gfs|ocfs2|
 
 const SCRIPT =
   `read -r uptime _ </proc/uptime && now=$(date +%s.%N) && type=$(stat -f -c %T "$1") && { [ -z "$2" ] || sync -f "$1"; } &&
-printf '%s %s %s\\0' "$now" "$uptime" "$type" && exec find "$1" -ignore_readdir_race -printf '%y %D %i %n %b %s %C@ %P\\0'`.replace(
+printf '%s %s %s\\0' "$now" "$uptime" "$type" && exec find "$1" -ignore_readdir_race -printf '%y %m %D %i %n %b %s %C@ %P\\0'`.replace(
     '\n',
     ' ',
   );
 const HEADER: RegExp = /^([\d.]+) ([\d.]+) (.*)$/;
-const ENTRY: RegExp = /^(\w) (\d+) (\d+) (\d+) (\d+) (\d+) (-?[\d.]+) (.*)$/s;
+const ENTRY: RegExp = /^(\w) ([0-7]+) (\d+) (\d+) (\d+) (\d+) (\d+) (-?[\d.]+) (.*)$/s;
 
 export interface Entry {
   /** A letter of `find -type`. */
   readonly type: string;
+  readonly isSticky: boolean;
   readonly device: string;
   readonly inode: string;
   readonly links: number;
@@ -49,6 +51,7 @@ export interface Listing {
   readonly isOnFileServer: boolean;
   /** The inode of each directory by its path. */
   readonly directories: ReadonlyMap<string, string>;
+  readonly stickyDirectories: ReadonlySet<string>;
   /** The space that the data takes, and the size of the holes in its files. */
   readonly bytes: number;
   readonly holeBytes: number;
@@ -100,12 +103,20 @@ function parseHeader(record: string): Header {
 }
 
 function parseEntry(record: string): Entry {
-  const [type = '', device = '', inode = '', links, blocks, bytes, changedAt = '', path = ''] = fieldsOf(
-    ENTRY,
-    record,
-  );
+  const [type = '', mode = '', device = '', inode = '', links, blocks, bytes, changedAt = '', path = ''] =
+    fieldsOf(ENTRY, record);
+  const isSticky = (Number.parseInt(mode, 8) & STICKY_BIT) !== 0;
   const sizes = { allocatedBytes: Number(blocks) * BLOCK_BYTES, bytes: Number(bytes) };
-  return { type, device, inode, links: Number(links), ...sizes, changedAt, path };
+  return {
+    type,
+    isSticky,
+    device,
+    inode,
+    links: Number(links),
+    ...sizes,
+    changedAt,
+    path,
+  };
 }
 
 /** The space that an entry adds to its tree. The links of a file share its blocks. */
@@ -120,6 +131,7 @@ export async function readListing(
   previous: Listing | null,
 ): Promise<Listing | null> {
   const directories = new Map<string, string>();
+  const stickyDirectories = new Set<string>();
   const changed = new Set<string>();
   const hash = createHash('sha256');
   const sums = { bytes: 0, holeBytes: 0, changedBytes: 0, changedAt: 0 };
@@ -135,6 +147,7 @@ export async function readListing(
     sums.changedAt = Math.max(sums.changedAt, Number(entry.changedAt));
     if (replaced !== null && !path.startsWith(replaced)) replaced = null;
     if (type === 'd' && directories.size < PATHS_MAX) directories.set(path, inode);
+    if (type === 'd' && entry.isSticky && stickyDirectories.size < PATHS_MAX) stickyDirectories.add(path);
     if (type === 'd' && previous?.directories.get(path) !== inode) replaced ??= path === '' ? '' : `${path}/`;
     if (type !== 'f') return;
 
@@ -156,6 +169,7 @@ export async function readListing(
     isDirectory: top.type === 'd',
     isOnFileServer: REMOTE_FILE_SYSTEM.test(header.fileSystem),
     directories,
+    stickyDirectories,
     bytes: Math.ceil(sums.bytes),
     changed: previous === null || changed.size === PATHS_MAX ? null : changed,
     fingerprint: hash.digest('hex'),

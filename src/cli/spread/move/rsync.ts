@@ -17,7 +17,8 @@ import { MANUAL_WAY } from './uses.ts';
 /** The first version that can compare modification times to the nanosecond. */
 const VERSION_MIN = '3.1.3';
 const OPTIONS: readonly string[] = [
-  ...['--archive', '--hard-links', '--acls', '--xattrs', '--numeric-ids', '--delete'],
+  ...['--archive', '--hard-links', '--acls', '--numeric-ids', '--delete'],
+  ...['--xattrs', '--xattrs'], // twice, to include `user.rsync.%stat`, in which a backup may keep a file's real owner
   '--modify-window=-1', // compares nanoseconds too
   // These attributes belong to a host or to its file system. ACLs are among `system.*`, and are copied separately.
   ...['security.selinux', 'system.*', 'btrfs.*'].map((name) => `--filter=-x ${name}`),
@@ -37,6 +38,11 @@ const SANDBOX = `
   done
   exec chroot /sys setpriv --bounding-set=-sys_module,-sys_ptrace,-sys_rawio,-sys_chroot "$@"`;
 const SENDER_WAIT_MS = 10_000;
+/** The size of the message that an idle rsync sends to keep `--timeout` from expiring. */
+const KEEPALIVE_BYTES = 4;
+/** How long rsync may make no progress. It can be quiet for minutes while it compares a large file on a slow disk. */
+const QUIET_MS_MAX = 600_000;
+const STALL_CHECK_MS = 500;
 
 /** A script that prints the version of rsync, if the host has it, and the host's package managers. */
 export const VERSION_SCRIPT =
@@ -53,6 +59,19 @@ export interface Transfer {
   /** Undefined if the sender has not started, or does not end. */
   readonly sender: Exit | undefined;
   readonly receivedBytes: number;
+  /** Whether rsync was killed because it made no progress. */
+  readonly hasStalled: boolean;
+}
+
+export interface TransferOptions extends Pick<Listing, 'bytes' | 'holeBytes'> {
+  /**
+   * How long rsync may make no progress once it has complained about a file. Before 3.5.3, it waits for ever if it
+   * cannot send a file that has several hard links.
+   */
+  readonly patienceMs: number;
+  /** Gets the size of the files that have been compared or copied so far. */
+  readonly onProgress: (bytes: number) => void;
+  readonly signal: AbortSignal;
 }
 
 /** Refuses a host without a suitable rsync. `output` is that of VERSION_SCRIPT there. */
@@ -91,16 +110,11 @@ export function startConfined(
   return { ...sessionOf(child), channel: child.stdio[3] };
 }
 
-/**
- * Makes `directory` the same as `origin`, apart from files that have the same size and modification time in both.
- * `onProgress` gets the size of the files that have been compared or copied so far.
- */
+/** Makes `directory` the same as `origin`, apart from files that have the same size and modification time in both. */
 export async function transfer(
   origin: Origin,
   directory: string,
-  { bytes, holeBytes }: Pick<Listing, 'bytes' | 'holeBytes'>,
-  onProgress: (bytes: number) => void,
-  signal: AbortSignal,
+  { bytes, holeBytes, patienceMs, onProgress, signal }: TransferOptions,
 ): Promise<Transfer> {
   // Writing in place spares the disk the unchanged parts of a file. But before 3.3.0, rsync corrupts a file that ends in
   // zeros if it also makes holes. It sends a hole as zeros, unless it compresses them. Some builds of 3.1 lack the
@@ -113,14 +127,15 @@ export async function transfer(
   const receiver = startConfined(directory, words);
   using _receiver = endWith(receiver, signal);
   createInterface({ input: receiver.output }).on('line', (line) => {
-    const [, done] = /^ *(\d+) +\d+%/.exec(line) ?? [];
-    if (done !== undefined) onProgress(Number(done));
+    const done = progressIn(line);
+    if (done !== null) onProgress(done);
   });
   const { channel } = receiver;
   if (!(channel instanceof Duplex)) throw new Error('the receiver has no channel');
   channel.on('error', () => undefined); // the receiver's exit reports it
   const command = await Promise.race([firstLine(channel), receiver.ended]);
-  if (typeof command !== 'string') return { receiver: command, sender: undefined, receivedBytes: 0 };
+  if (typeof command !== 'string')
+    return { receiver: command, sender: undefined, receivedBytes: 0, hasStalled: false };
 
   using sender = await origin.start(command.split(' '));
   let receivedBytes = 0;
@@ -131,11 +146,43 @@ export async function transfer(
   });
   // The receiver's output must be read to its end, even if the sender is gone.
   sender.input.on('close', () => channel.resume());
+  const hasStalled = await stalls(receiver, channel, sender, patienceMs);
+  if (hasStalled) for (const session of [receiver, sender]) session[Symbol.dispose]();
   const exit = await receiver.ended;
   sender.input.end();
   sender.output.resume();
   const senderExit = await untilAborted(sender.ended, deadline(SENDER_WAIT_MS, signal));
-  return { receiver: exit, sender: senderExit, receivedBytes };
+  return { receiver: exit, sender: senderExit, receivedBytes, hasStalled };
+}
+
+/** The bytes in a line of rsync's progress, to which 3.5.2 has added a unit; null for another line. */
+export function progressIn(line: string): number | null {
+  const bytes = /^ *(\d+)B? +\d+%/.exec(line)?.[1];
+  return bytes === undefined ? null : Number(bytes);
+}
+
+/** Resolves to false when the receiver ends, and to true if both ends send only keepalives for too long before that. */
+async function stalls(
+  receiver: Session,
+  channel: Duplex,
+  sender: Session,
+  patienceMs: number,
+): Promise<boolean> {
+  let quietMs = 0;
+  let limitMs = QUIET_MS_MAX;
+  void Promise.race([receiver.complained, sender.complained]).then(() => {
+    limitMs = patienceMs;
+  });
+  for (const stream of [channel, sender.output])
+    stream.on('data', ({ length }: Buffer) => {
+      if (length > KEEPALIVE_BYTES) quietMs = 0;
+    });
+  const { promise, resolve } = Promise.withResolvers<boolean>();
+  using _ = setInterval(() => {
+    quietMs += STALL_CHECK_MS;
+    if (quietMs > limitMs) resolve(true);
+  }, STALL_CHECK_MS);
+  return await Promise.race([promise, receiver.ended.then(() => false)]);
 }
 
 /** Reads one line from a stream, and leaves the rest in it. */
