@@ -21,7 +21,7 @@ export const spread: CommandSpec = {
     UNDO,
     { ...YES, help: 'continue although data stays behind, or mounts, ports or files change' },
   ],
-  timeoutHelp: `how long to wait for a network, a dependency or a moved service (default ${WAIT_MS / 60_000}m)`,
+  timeoutHelp: `how long to wait for a network, a dependency, a pre_stop hook or a moved service (default ${WAIT_MS / 60_000}m)`,
   examples: [
     ...PLACEMENT_EXAMPLES,
     'tsflannel spread --leave                      on a host that is no longer used',

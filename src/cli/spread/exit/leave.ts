@@ -46,7 +46,7 @@ export async function leaveProject(context: Context): Promise<void> {
 
   for (const service of placement.services)
     for (const { name, service: key, state } of facts.containers)
-      if (key === service.key && state === 'running') await runStopHooks(docker.shell, service, name);
+      if (key === service.key && state === 'running') await runStopHooks(run, docker.shell, service, name);
   await disableCompose(files, project);
   if (plan.containers.length > 0) {
     // List the anonymous volumes first: once a container is gone, nothing shows what they were for.

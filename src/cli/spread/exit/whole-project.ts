@@ -10,7 +10,7 @@ import { Docker } from '../docker.ts';
 import { projectOfOverride } from '../env-file.ts';
 import type { Facts } from '../facts.ts';
 import { overridePath, type ProjectFiles, readProjectFiles } from '../files.ts';
-import { DRY_RUN } from '../place.ts';
+import { DRY_RUN, WAIT_MS } from '../place.ts';
 import { rejectConflicts } from '../placement.ts';
 import { type Spread, survey } from '../survey.ts';
 
@@ -40,7 +40,7 @@ export async function readWholeProject(context: Context): Promise<WholeProject> 
     withoutAddress: [],
     isDryRun: flags.isOn(DRY_RUN),
     lacksAgent: memberName === null,
-    waitMs: DEFAULT_WAIT_MS,
+    waitMs: context.timeoutMs(WAIT_MS),
   };
   const files = await readProjectFiles(process.cwd(), terminal.environment);
   await run.docker.requireCompose();

@@ -66,7 +66,7 @@ export async function imageRisks(
  */
 export async function provideImages(
   docker: Pick<Docker, 'image' | 'compose' | 'pullAs'>,
-  oldHost: Pick<OldHost, 'image'>,
+  oldHost: Pick<OldHost, 'image' | 'engine'>,
   placement: Placement,
   files: ProjectFiles,
   containers: readonly RemoteContainer[],
@@ -76,8 +76,11 @@ export async function provideImages(
     const old = containers.find((each) => each.service === service.key && each.imageName === name);
     const image = old && (await oldHost.image(old.imageId));
     const digest = image && digestOf(name, image);
+    if (!digest || ['never', 'build'].includes(service.pull_policy ?? '')) return;
+    // containerd's store also gives a digest to an image that was built locally, which no registry has.
+    if (buildersOf(placement, service).length > 0 && (await oldHost.engine()).hasContainerdStore) return;
     // After a failure the tag is pulled, and the user is asked if that is another image.
-    if (digest) await docker.pullAs(digest, name, service.platform).catch(() => undefined);
+    await docker.pullAs(digest, name, service.platform).catch(() => undefined);
   };
   for (const service of localServices(placement)) {
     const name = imageOf(placement, service);

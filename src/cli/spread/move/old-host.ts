@@ -23,9 +23,7 @@ import {
   remapsUsers,
   type Volume,
 } from '../docker.ts';
-import type { Service } from '../project.ts';
 import { reasonOf, runScript, type ScriptResult, type Shell } from '../session.ts';
-import { runStopHooks } from '../stop-hooks.ts';
 import { sourceText } from '../storage.ts';
 import { CopyFailed, type Listed, listOrigin } from './mirror.ts';
 import { IMPORT_EMPTY, type Origin, Reader } from './reader.ts';
@@ -297,14 +295,11 @@ export class OldHost implements AsyncDisposable {
     return (await this.shell(`${command} || sudo -n ${command}`, deadline(COMMAND_TIMEOUT_MS))).code === 0;
   }
 
-  /**
-   * Runs a service's `pre_stop` hooks. Docker ends a hook only with its container, so the old host restarts the container
-   * if the connection is lost meanwhile.
-   */
-  async runStopHooks(service: Service, container: string, signal: AbortSignal): Promise<void> {
+  /** A shell for a container's hooks. Docker ends a hook only with its container, so a lost connection restarts that. */
+  hookShell(container: string, signal: AbortSignal): Shell {
     // The shell reports a killed command before it runs the trap, and would die of a closed connection in that write.
     const trap = `trap : PIPE; trap ${shellWord(`docker restart ${shellWord(container)}`)} TERM`;
-    await runStopHooks((script) => this.shell(`${trap}; ${script}`, signal), service, container);
+    return (script) => this.shell(`${trap}; ${script}`, signal);
   }
 
   /** Stops a container within its own grace period, which is why only `signal` limits the wait. */

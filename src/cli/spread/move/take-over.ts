@@ -5,6 +5,7 @@ import { EXIT, messageOf, shortList, TsflannelError } from '../../../lib/errors.
 import type { OldContainer } from '../../../services/data/move-record.ts';
 import { DEFAULT_WAIT_MS } from '../../options.ts';
 import { rejectConflicts } from '../placement.ts';
+import { runStopHooks } from '../stop-hooks.ts';
 import { sourceText } from '../storage.ts';
 import type { Mover } from './check.ts';
 import { Copier, type StagedPart } from './copy.ts';
@@ -23,7 +24,7 @@ const KILLED_EXIT_CODE = 137;
 const STOP_SEEN_MS = 15_000;
 const POLL_MS = 200;
 
-type Taker = Pick<Mover, 'context' | 'docker' | 'oldHost'>;
+type Taker = Pick<Mover, 'context' | 'docker' | 'oldHost' | 'waitMs'>;
 
 /** How far the stop of the old containers has come, for a rollback. */
 interface Stops {
@@ -116,19 +117,21 @@ function listenForSignals(): Disposable & { readonly signal: AbortSignal } {
 
 /** Stops an old container as Compose would, and describes it. */
 async function stop(
-  { context, oldHost }: Taker,
+  run: Taker,
   { move, plan }: Journal,
   old: OldContainer,
   stops: Stops,
   signal: AbortSignal,
 ): Promise<RemoteContainer> {
+  const { context, oldHost } = run;
   const { state } = await oldHost.container(old.id);
   const service = plan.placement.services.find(({ key }) => key === old.service);
   signal.throwIfAborted();
   if (state !== 'stopped') context.output.remark(`Stopping ${old.name} on ${move.host}`);
   // A hook may shut the service down.
   stops.hasBegun = true;
-  if (state === 'running' && service !== undefined) await oldHost.runStopHooks(service, old.name, signal);
+  if (state === 'running' && service !== undefined)
+    await runStopHooks(run, oldHost.hookShell(old.name, signal), service, old.name);
   stops.open.add(old);
   await oldHost.stop(old.id, signal);
   stops.open.delete(old);

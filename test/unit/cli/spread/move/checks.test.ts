@@ -1,23 +1,23 @@
 /** What a move concludes from listings, versions, images and the states of its new containers. */
 import { Readable } from 'node:stream';
-import { describe, expect, test } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 import type { ComposeContainer, Image } from '../../../../../src/cli/spread/docker.ts';
 import type { ProjectFiles } from '../../../../../src/cli/spread/files.ts';
 import { progressText } from '../../../../../src/cli/spread/move/copy.ts';
 import { isSameImage, provideImages } from '../../../../../src/cli/spread/move/images.ts';
 import { type Listing, readListing } from '../../../../../src/cli/spread/move/listing.ts';
-import type { RemoteContainer } from '../../../../../src/cli/spread/move/old-host.ts';
-import { versionConflicts } from '../../../../../src/cli/spread/move/rsync.ts';
+import type { Engine, RemoteContainer } from '../../../../../src/cli/spread/move/old-host.ts';
+import { progressIn, versionConflicts } from '../../../../../src/cli/spread/move/rsync.ts';
 import { faultOf } from '../../../../../src/cli/spread/move/running.ts';
 import { largestDirectories } from '../../../../../src/cli/spread/own-files.ts';
 import { factsOf, localContainer } from '../samples.ts';
 
 describe('a listing', () => {
   const TREE = [
-    'd 1 2 2 8 4096 50.0 ',
-    'd 1 3 2 8 4096 50.0 base',
-    'f 1 4 1 8 100 50.0 base/old',
-    'f 1 5 1 8 9000 99.5 new\nline',
+    'd 755 1 2 2 8 4096 50.0 ',
+    'd 755 1 3 2 8 4096 50.0 base',
+    'f 755 1 4 1 8 100 50.0 base/old',
+    'f 755 1 5 1 8 9000 99.5 new\nline',
   ];
   /** Parses a listing that arrives byte by byte. */
   const read = (
@@ -35,8 +35,8 @@ describe('a listing', () => {
     ['nothing else', '200 110 xfs', TREE, ['new\nline']],
     ['a clock that was rolled back', '150 110 xfs', TREE, ALL],
     ['a file system in memory', '200 110 tmpfs', TREE, ALL],
-    ['a replaced directory', '200 110 xfs', TREE.with(1, 'd 1 9 2 8 4096 50.0 base'), ALL],
-    ['another file system within', '200 110 xfs', TREE.with(2, 'f 7 4 1 8 100 50.0 base/old'), ALL],
+    ['a replaced directory', '200 110 xfs', TREE.with(1, 'd 755 1 9 2 8 4096 50.0 base'), ALL],
+    ['another file system within', '200 110 xfs', TREE.with(2, 'f 755 7 4 1 8 100 50.0 base/old'), ALL],
   ])(
     'has a pass read the files that changed about the time of the last, given %s',
     async (_, header, tree, changed) => {
@@ -46,7 +46,7 @@ describe('a listing', () => {
   );
 
   test('counts blocks, and those of a file with several links once', async () => {
-    const linked = ['f 1 6 2 16 8192 1.0 one', 'f 1 6 2 16 8192 1.0 two'];
+    const linked = ['f 755 1 6 2 16 8192 1.0 one', 'f 755 1 6 2 16 8192 1.0 two'];
     expect(await read('1 1 xfs', [...TREE, ...linked])).toMatchObject({
       bytes: 5 * 4_096,
       holeBytes: 4_904,
@@ -92,6 +92,32 @@ describe('an image', () => {
     expect(isSameImage(image({ digests: ['pg@sha256:1'] }), image(other))).toBe(expected);
   });
 
+  const files = { files: [], separator: ':' } as unknown as ProjectFiles;
+  const oldHostWith = (hasContainerdStore: boolean) => ({
+    image: async () => image({ digests: ['other/pg@sha256:9', 'pg@sha256:1'] }),
+    engine: async () => ({ hasContainerdStore }) as Engine,
+  });
+
+  test.each([
+    ['that a registry has given to the classic store', 1, { build: { context: '.' } }, false],
+    ["that may have been built in containerd's store", 0, { build: { context: '.' } }, true],
+    ['that must never be pulled', 0, { pull_policy: 'never' }, false],
+  ])('%s is requested by its digest %i times', async (_, count, db, hasContainerdStore) => {
+    const { placement } = factsOf({ line: 'b a=db', db: { image: 'pg', ...db } });
+    let isPresent = false;
+    const provide = async (): Promise<void> => {
+      isPresent = true;
+    };
+    const docker = {
+      image: async () => (isPresent ? image({}) : null),
+      compose: provide,
+      pullAs: vi.fn(provide),
+    };
+    const containers = [{ service: 'db', imageName: 'pg' } as RemoteContainer];
+    await provideImages(docker, oldHostWith(hasContainerdStore), placement, files, containers);
+    expect(docker.pullAs).toHaveBeenCalledTimes(count);
+  });
+
   test.each([
     ['by the old digest', 'docker.io/library/pg:17', true, ['pg@sha256:1']],
     [
@@ -113,11 +139,19 @@ describe('an image', () => {
         if (!hasDigest) throw new Error('manifest unknown');
       },
     };
-    const oldHost = { image: async () => image({ digests: ['other/pg@sha256:9', 'pg@sha256:1'] }) };
-    const files = { files: [], separator: ':' } as unknown as ProjectFiles;
-    await provideImages(docker, oldHost, placement, files, [{ service: 'db', imageName } as RemoteContainer]);
+    await provideImages(docker, oldHostWith(true), placement, files, [
+      { service: 'db', imageName } as RemoteContainer,
+    ]);
     expect(pulls).toEqual(expected);
   });
+});
+
+test.each([
+  ['        1048576  10%    9.77MB/s    0:00:01', 1_048_576],
+  ['       1048576B  10%    9.77MB/s    0:00:01', 1_048_576],
+  ['receiving incremental file list', null],
+])("rsync's line %j reports %j bytes", (line, bytes) => {
+  expect(progressIn(line)).toBe(bytes);
 });
 
 const JUST_NOW = new Date(59_000).toISOString();
