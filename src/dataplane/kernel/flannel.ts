@@ -1,9 +1,9 @@
 /**
  * Recognises the devices and routes that flannel left on a host that tsflannel takes over. Pure.
  *
- * flannel does not mark its entries, so only those count that hardly any other program would make: a VXLAN device with
- * flannel's name and no alias, and a route with the default protocol and metric to exactly one of the subnets that
- * flannel hands out. The route's next hop does not matter: flannel never removes the routes to hosts that are gone, and
+ * flannel marks few of its entries, so only those count that hardly any other program would make: a VXLAN device with
+ * flannel's name and no alias, and a route with one of its protocols and the default metric to exactly one of the subnets that
+ * flannel hands out. The route's next hop does not matter: flannel may keep the routes to hosts that are gone, and
  * it overwrites other programs' routes to the same subnet. A route to another part of the network counts only if it has the
  * shape of flannel's tunnel routes. Everything else is foreign and is never touched.
  */
@@ -15,8 +15,9 @@ import type { VxlanDevice } from '../../linux/desired-state.ts';
 import type { ActualRoute } from '../../linux/kernel.ts';
 import { MAIN_TABLE } from '../../linux/ownership.ts';
 
-/** The protocol and metric that the kernel gives to a route for which nobody chose any. */
-const PROTOCOL_BOOT = 3;
+/** The protocols of flannel's routes: `boot`, which is the default, and from flannel 0.29 on a number of its own. */
+const PROTOCOLS: readonly number[] = [3, 77];
+/** The metric that the kernel gives to a route for which nobody chose any. */
 const METRICS = { 4: 0, 6: 1024 } as const;
 const DEVICE_NAME = /^flannel(-v6)?\.\d+$/;
 
@@ -50,7 +51,8 @@ export function isFlannelDevice(
  */
 export function isFlannelRoute(route: ActualRoute, flannel: FlannelNetwork, isLeased = false): boolean {
   const { table, dst, type, via, metric, protocol, plain } = route;
-  if (table !== MAIN_TABLE || protocol !== PROTOCOL_BOOT || metric !== METRICS[cidrFamily(dst)]) return false;
+  if (table !== MAIN_TABLE || !PROTOCOLS.includes(protocol) || metric !== METRICS[cidrFamily(dst)])
+    return false;
   if (!plain || route.tos !== undefined) return false;
   if (isTunnelRoute(route, flannel)) return true;
   if (!isLeased && flannel.isShared) return false;
@@ -70,7 +72,7 @@ function isTunnelRoute({ dst, via, iface }: ActualRoute, { devices, ranges }: Fl
 /** Whether an interface or a route may come from flannel. This is a guess, to be used only for hints to users. */
 export function looksLikeFlannel(iface: string | null, route: ActualRoute | null): boolean {
   if (iface !== null && DEVICE_NAME.test(iface)) return true;
-  return route !== null && route.protocol === PROTOCOL_BOOT && route.via !== null && route.metric === 0;
+  return route !== null && PROTOCOLS.includes(route.protocol) && route.via !== null && route.metric === 0;
 }
 
 /** The network that flannel served here, from the configuration and the names of its vxlan devices. */

@@ -18,12 +18,13 @@ export interface ListedRoute {
   readonly owner: string | null;
 }
 
-/** The protocols of /etc/iproute2/rt_protos that a host is likely to have. */
+/** The route protocols that a host is likely to have. */
 const PROTOCOLS: ReadonlyMap<number, string> = new Map([
   [2, 'kernel'],
   [3, 'boot'],
   [4, 'static'],
   [16, 'dhcp'],
+  [77, 'flannel'],
   [186, 'bgp'],
   [188, 'ospf'],
   [ROUTE_PROTOCOL, 'tsflannel'],

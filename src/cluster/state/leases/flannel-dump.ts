@@ -60,7 +60,21 @@ function read(entries: readonly Entry[]): FlannelNetwork {
   const leases = entries.filter(({ key }) => key.startsWith(`${prefix}${SUBNETS}`));
   if (leases.length > FLANNEL_HOSTS_MAX)
     throw notADump(`The etcd dump has ${leases.length} leases, and the limit is ${FLANNEL_HOSTS_MAX}.`);
-  return { config: config.value, backend: readBackend(config), hosts: leases.map(readHost) };
+  const explicit = withBackend(config, leases);
+  return { config: explicit.value, backend: readBackend(explicit), hosts: leases.map(readHost) };
+}
+
+/**
+ * The configuration with a `Backend`, because tsflannel would read a missing one as host-gw. flannel's default is vxlan
+ * from 0.29 on, and udp before, whose leases name no backend. So the leases decide.
+ */
+function withBackend({ key, value }: Entry, leases: readonly Entry[]): Entry {
+  if (readValue(key, value, (fields) => fields.raw('Backend')) !== undefined) return { key, value };
+  const types = leases.map((lease) =>
+    readValue(lease.key, lease.value, (fields) => fields.text('BackendType', '')),
+  );
+  const Backend = { Type: types.includes('vxlan') ? 'vxlan' : 'udp' };
+  return { key, value: JSON.stringify(Object.assign({}, parseJson(value, key), { Backend })) };
 }
 
 const CONFIG = '/config';
@@ -106,17 +120,11 @@ function base64(text: string): string {
 /** The flannel backends that can be taken over: their hosts stay reachable while others migrate to tsflannel. */
 const BACKENDS: readonly string[] = ['vxlan', 'host-gw', 'wireguard', 'alloc'];
 
-/**
- * The type of flannel's backend, which is udp if none is named. Throws unless it can be taken over. The rest of the
- * configuration is checked later.
- */
+/** The type of flannel's backend. Throws unless it can be taken over. The rest of the configuration is checked later. */
 function readBackend({ key, value }: Entry): string {
-  const type = readValue(key, value, (fields) => {
-    const backend = fields.raw('Backend');
-    return backend === undefined
-      ? 'udp'
-      : new FlannelFields(backend, 'Backend').text('Type', '').toLowerCase();
-  });
+  const type = readValue(key, value, (fields) =>
+    new FlannelFields(fields.raw('Backend'), 'Backend').text('Type', '').toLowerCase(),
+  );
   if (type === 'wireguard' && readValue(key, value, hasTwoTunnels))
     throw new TsflannelError(
       unusableDump(

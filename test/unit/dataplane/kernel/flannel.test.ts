@@ -27,6 +27,7 @@ const ipv6 = { dst: toCidr('fd00:0:0:12::/64'), metric: 1024 };
 
 describe('a route is recognised as flannel’s', () => {
   test.each<[string, ActualRoute]>([
+    ['with the protocol of flannel 0.29', { ...direct, protocol: 77 }],
     ["if it goes via a host's address", direct],
     ["if it goes through flannel's device", tunnelled],
     [

@@ -125,7 +125,7 @@ describe('an invalid flannel dump is rejected with a clear error', () => {
     };
     const network = (more: string) => `{"Network":"10.5.0.0/16"${more}}`;
     const reserved = '{"PublicIP":"10.99.1.11"}';
-    // Without a backend flannel uses udp.
+    // Without a backend, flannel before 0.29 uses udp, whose leases name none.
     for (const [more, type] of [
       ['', 'udp'],
       [',"backend":{"type":"IPIP"}', 'ipip'],
@@ -172,5 +172,13 @@ test("hosts of flannel's wireguard backend are imported with their keys, unless 
   });
   expect(dump({ EnableIPv6: true }, { PublicKey })).toMatchObject({
     refusal: { fix: expect.stringContaining('"Mode": "ipv4"') },
+  });
+});
+
+test('a network without a backend is imported as vxlan if its leases say so', () => {
+  const dump = parseFlannelDump(oneLease('10.5.11.0-24', VXLAN, '{"Network":"10.5.0.0/16"}'));
+  expect(dump).toMatchObject({
+    backend: 'vxlan',
+    config: '{"Network":"10.5.0.0/16","Backend":{"Type":"vxlan"}}',
   });
 });
