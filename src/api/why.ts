@@ -159,6 +159,8 @@ export const hostView = openObject({
   listeners: optional(listeners),
   /** Set if the examined address has changed hands, and is still closed to the host that asks. */
   isClosed: optional(boolean),
+  /** The running container at the examined address, if the address is bound to a bridge port that no longer exists. */
+  withoutPort: optional(ascii),
   /** Which interface of the host has the address `seenAt` of the query. */
   seenOn: optional(oneOf('uplink', 'other-interface', 'none')),
   /**

@@ -104,6 +104,12 @@ export const CAUSES = {
       `${ip} on ${host} has changed hands, and refuses new connections from ${client} until that host has confirmed the change and its DNS caches have expired.`,
       `That normally takes three seconds. If it lasts, ${client} does not receive the container list of ${host}; "tsflannel status" on both hosts gives the reason.`,
     ),
+  portGone: (host: string, ip: string, container: string): Conclusion =>
+    cause(
+      'address-closed',
+      `${ip} of ${container} on ${host} is bound to a bridge port that no longer exists, so other hosts cannot connect to it.`,
+      `Restart ${container} on ${host}.`,
+    ),
   portFiltered: (host: string, ip: string, port: number): Conclusion =>
     cause(
       'port-filtered',

@@ -96,6 +96,7 @@ function concludeRemote(
   // The probes do not show a closed address: pings pass, and so may the host's own connection.
   if (view?.isClosed)
     return view.presence === 'absent' ? CAUSES.noContainer(remote, ip) : CAUSES.addressClosed(peer, ip, host);
+  if (view?.withoutPort && !view.bridgeFault) return CAUSES.portGone(peer, ip, view.withoutPort);
   const isPingOfHost = port === undefined && view?.presence === 'host';
   const verified = isPingOfHost && !isReached ? verifiedByAgents(facts, peer) : null;
   if (verified !== null) return verified;

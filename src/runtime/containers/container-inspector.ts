@@ -69,6 +69,12 @@ export class ContainerInspector {
     for (const id of [...this.#inspections.keys(), ...this.#requests.keys()]) this.forget(id);
   }
 
+  /** Like `forgetAll`, but keeps the results of stopped containers, of which a host may have thousands. */
+  forgetRunning(): void {
+    for (const [id, { listed }] of this.#inspections) if (!isStopped(listed)) this.forget(id);
+    for (const id of this.#requests.keys()) this.forget(id);
+  }
+
   /**
    * Runs one round of inspections. Returns the results by container id, without those that are late. Throws
    * EngineError if the container runtime is not running.

@@ -1,6 +1,6 @@
 /**
  * Tracks the containers of a container runtime during one run of its daemon. A container is inspected again only when
- * an event or the container list shows a change. An event that releases an address is applied at once, because Docker
+ * an event or the container list shows a change, or when events may have been lost. An event that releases an address is applied at once, because Docker
  * may give the address to another container before the next read.
  */
 import { constants } from 'node:os';
@@ -94,6 +94,11 @@ export class ContainerTracker {
     }
   }
 
+  /** Makes the next read inspect every running container. The list does not show each restart, such as a sidecar's. */
+  noteLostEvents(): void {
+    this.#inspector.forgetRunning();
+  }
+
   /** Starts a read. Call it before requesting the list of containers, which will then reflect all events up to now. */
   beginRead(keepsLabels = false): void {
     this.#inspector.keepsLabels = keepsLabels;
@@ -139,6 +144,8 @@ export class ContainerTracker {
         reason: `cannot inspect it: ${result.message}`,
       });
     }
+    for (const each of containers)
+      if (hasEndedUnseen(this.#byId.get(each.id), each)) this.#signals.delete(each.id);
     const marked = markInitContainers(containers).map(withoutInheritedProject);
     this.#replace(marked.map((each) => this.#withEvents(each, this.#changes.get(each.id))));
     this.#isReadingChanges = false;
@@ -173,6 +180,12 @@ export class ContainerTracker {
     const lacksLabels = this.#inspector.keepsLabels && known.details?.labels === undefined;
     return lacksLabels ? { ...known, details: null } : known;
   }
+}
+
+/** Whether an inspection shows that the known run of a container has ended, although no event has said so. */
+function hasEndedUnseen(known: EngineContainer | undefined, { details }: EngineContainer): boolean {
+  if (!known?.details || known.state === 'stopped' || details === null) return false;
+  return details.pid !== known.details.pid;
 }
 
 /**

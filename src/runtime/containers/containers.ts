@@ -33,6 +33,8 @@ export interface ListedContainer {
 
 /** A container on one network. */
 export interface EngineEndpoint {
+  /** Docker's id of the endpoint. It is new after each start and each `network connect`, even if nothing else is. */
+  readonly id?: string;
   /** The id of the network. It is the name if the container was not started yet, or is stopped on the default bridge. */
   readonly network: string;
   /** The name of the network, if `network` is its id. It remains when the network is deleted. */
@@ -210,7 +212,9 @@ function parseEndpoints(container: Fields, state: ListedContainer['state']): rea
     const network = (hasValidId && optionalField(fields, 'NetworkID', word)) || word(name);
     const gatewayPriority = optionalField(fields, 'GwPriority', number) ?? 0;
     const mac = parseMac(optionalField(fields, 'MacAddress', word) ?? '');
+    const id = optionalField(fields, 'EndpointID', word);
     return {
+      ...(id && { id }),
       network,
       ...(network !== word(name) && { networkName: word(name) }),
       ...(gatewayPriority !== 0 && { gatewayPriority }),

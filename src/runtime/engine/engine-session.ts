@@ -40,6 +40,11 @@ const FILES_POLL_MS = 500;
 const STOPS_POLL_MS = 1_000;
 /** How far back events are requested, to learn of stop signals sent before this agent started. Docker keeps 256 events. */
 const REPLAY_MS = 3_600_000;
+/**
+ * After this many events, some count as lost. Docker drops events without notice, but only while 1,024 earlier ones wait
+ * for this client. So this many arrive after every loss.
+ */
+const EVENTS_PER_RECHECK = 1_000;
 /** The pause after an event, so that a burst, such as the four events of one container, causes one read. */
 const SETTLE_MS = 100;
 /**
@@ -84,6 +89,7 @@ export class EngineSession implements AsyncDisposable {
   readonly #beganAtMs = Date.now();
   #info: EngineInfo | null = null;
   #wasReloaded = false;
+  #eventCount = 0;
   #state: EngineState | null = null;
   #readNotBeforeMs = 0;
   #isReadUrgent = false;
@@ -137,6 +143,13 @@ export class EngineSession implements AsyncDisposable {
     await this.#reader.finish();
   }
 
+  /** Reads again what only an event would report as changed. */
+  noteLostEvents(): void {
+    this.#tracker.noteLostEvents();
+    this.#wasReloaded = true;
+    this.#reader.wake(SETTLE_MS);
+  }
+
   async [Symbol.asyncDispose](): Promise<void> {
     this.#phase = 'closed';
     await this.#closeWorkers();
@@ -163,6 +176,7 @@ export class EngineSession implements AsyncDisposable {
     }
     this.#tracker.noteEvent(event);
     if (event?.action === 'reload') this.#wasReloaded = true;
+    if (++this.#eventCount % EVENTS_PER_RECHECK === 0) this.noteLostEvents();
     if (event !== undefined) this.#options.onEvent(event);
     // An update costs time for every container, so all events that have arrived together share one.
     this.#plannedUpdate ??= setImmediate(() => this.#update());

@@ -125,6 +125,11 @@ export class EngineWatcher implements AsyncDisposable {
     this.#refreshes -= 1;
   }
 
+  /** Has the running containers inspected again, because an event may have been lost. */
+  noteLostEvents(): void {
+    this.#session?.noteLostEvents();
+  }
+
   /** Resolves when `containers` reflects every event so far, or at once if the engine is known to hang. */
   async catchUp(): Promise<void> {
     const isBehind = !this.#isCurrent || this.#refreshes > 0;

@@ -1,9 +1,9 @@
 /** Finds the bridge port of each local container on a network with a policy. */
-import { BRIDGE_PREFIX, bridgeOf } from '../../cluster/state/networks/named-network.ts';
+import { bridgeOf } from '../../cluster/state/networks/named-network.ts';
 import { isMatchable } from '../../linux/firewall/interface-names.ts';
-import type { System } from '../../linux/system.ts';
 import type { NetworkWithSlice } from '../catalog/container-networks.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
+import type { ContainerPorts } from './container-ports.ts';
 import type { Binding } from './port-table.ts';
 
 /** A running container whose port or MAC on a network is not known. */
@@ -17,12 +17,9 @@ export interface Bindings {
   readonly unbound: readonly UnboundContainer[];
 }
 
-/**
- * Binds each running container's address to its bridge port and MAC. A port is found by the container's
- * process, and never by its frames, which it could forge. Throws a NetlinkError.
- */
+/** Binds each running container's address to its bridge port and MAC. Rejects with a KernelError. */
 export async function readBindings(
-  system: Pick<System, 'findBridgePorts'>,
+  search: Pick<ContainerPorts, 'find'>,
   containers: readonly LocalContainer[],
   networks: readonly NetworkWithSlice[],
   before: Bindings,
@@ -34,14 +31,14 @@ export async function readBindings(
       return network && address ? { container, network, address, mac } : [];
     }),
   );
-  const pids = attached.map(({ container }) => container.pid).filter((pid) => pid > 0);
-  const found = pids.length === 0 ? [] : await system.findBridgePorts(BRIDGE_PREFIX, pids);
-  const ports = found.filter(({ name }) => isMatchable(name));
+  const ports = attached.length === 0 ? null : await search.find(containers);
 
   const bound: Binding[] = [];
   const unbound: UnboundContainer[] = [];
   for (const { container, network, address, mac } of attached) {
-    const port = ports.find((each) => each.pid === container.pid && each.bridge === bridgeOf(network));
+    const port = ports
+      ?.get(container.pid)
+      ?.find(({ bridge, name }) => bridge === bridgeOf(network) && isMatchable(name));
     // Keep the earlier binding if a failed inspection hides the pid. That is safe, because a port's index is never
     // reused.
     const earlier =

@@ -24,6 +24,7 @@ import { awaitsConfirmation } from '../catalog/unconfirmed.ts';
 import { POLICY_TABLE } from './attempt-record.ts';
 import { COLLECT_MS } from './attempt-sets.ts';
 import { type Bindings, readBindings } from './bindings.ts';
+import { ContainerPorts } from './container-ports.ts';
 import { DenialKeeper } from './denial-keeper.ts';
 import {
   allPolicyNetworks,
@@ -39,6 +40,8 @@ import type { ReuseGuard } from './reuse/reuse-guard.ts';
 export interface EnforcerOptions {
   readonly tables: Pick<NftTables, 'claim' | 'deleteElements'>;
   readonly system: Pick<System, 'findBridgePorts' | 'broadcastArp' | 'readExpiringElements'>;
+  /** The search that it shares with the guard; by default it has its own. */
+  readonly search?: ContainerPorts;
   /** Supplies the owners' ports, which go into the same `bridge` table. */
   readonly guard: Pick<ReuseGuard, 'ports' | 'error' | 'flush'>;
   readonly denialFile: string;
@@ -61,6 +64,7 @@ const cachedPolicyTables = cached(policyTables);
 export class Enforcer implements Feature {
   readonly denials: DenialKeeper;
   readonly #system: EnforcerOptions['system'];
+  readonly #search: ContainerPorts;
   readonly #guard: EnforcerOptions['guard'];
   readonly #log: Log;
   readonly #tables: FrameTables;
@@ -77,9 +81,10 @@ export class Enforcer implements Feature {
   /** Set while the database is damaged and no policy is known. The owners' ports must still follow the containers. */
   #hasOnlyPorts = false;
 
-  constructor({ tables, system, guard, denialFile, log }: EnforcerOptions) {
+  constructor({ tables, system, search, guard, denialFile, log }: EnforcerOptions) {
     this.#guard = guard;
     this.#system = system;
+    this.#search = search ?? new ContainerPorts(system);
     this.#log = log;
     // One transaction for both families, so that an address never has one container's port and another's permissions.
     this.#tables = new FrameTables(tables.claim(POLICY_TABLE, ['ip', 'bridge']));
@@ -142,13 +147,7 @@ export class Enforcer implements Feature {
   followPorts(): void {
     if (!this.#networks?.length) return;
     this.#havePortsChanged = true;
-    this.#writer.wake();
-  }
-
-  /** Follows an event for the bridge port with this index, which may have got another name. */
-  followPortName(index: number, name: string | null): void {
-    if (this.#bindings.bound.some(({ port, portName }) => port === index && portName !== name))
-      this.followPorts();
+    this.writeSoon();
   }
 
   /** Resolves with whether a write for the last catalog has ended. `failureOn` tells whether it failed. */
@@ -175,7 +174,7 @@ export class Enforcer implements Feature {
       this.#havePortsChanged = false;
       // If the read fails, the next run repeats it.
       this.#boundFor = null;
-      this.#bindings = await readBindings(this.#system, catalog.local ?? [], networks, this.#bindings);
+      this.#bindings = await readBindings(this.#search, catalog.local ?? [], networks, this.#bindings);
       this.#boundFor = catalog;
     }
     const enforced = networks.filter(isEnforced);

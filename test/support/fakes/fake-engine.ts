@@ -32,6 +32,8 @@ export interface FakeContainer {
   /** Replaces `address` on these networks, by their ids. */
   readonly addresses?: Readonly<Record<string, string>>;
   readonly mac?: string;
+  /** The id of each of its endpoints. */
+  readonly EndpointID?: string;
   readonly pid?: number;
   readonly aliases?: readonly string[];
   /** Further aliases, by the name of their network. */
@@ -198,6 +200,7 @@ export class FakeEngine implements AsyncDisposable {
           State,
           Status,
           NetworkMode,
+          EndpointID,
           networks,
           address = '',
           addresses = {},
@@ -216,7 +219,7 @@ export class FakeEngine implements AsyncDisposable {
             Networks: Object.fromEntries(
               networks.map((id) => [
                 this.endpointName(id),
-                { NetworkID: id, IPAddress: running ? (addresses[id] ?? address) : '' },
+                { NetworkID: id, EndpointID, IPAddress: running ? (addresses[id] ?? address) : '' },
               ]),
             ),
           },

@@ -179,6 +179,18 @@ export class FakeDocker extends FakeEngine {
     this.emit({ Type: 'container', Action: 'die', Actor: { ID: container.id, Attributes: { name } } });
   }
 
+  /** `docker restart` at the same address, of which no event arrives. Returns the new process. */
+  restartUnreported(name: string, changes: Partial<FakeContainer> = {}): number {
+    const container = this.#running.get(name);
+    if (container === undefined) throw new Error(`container ${name} is not running`);
+    const pid = ++this.#lastPid;
+    this.#running.set(name, { ...container, pid });
+    this.containers = this.containers.map((each) =>
+      each.Id === container.id ? { ...each, ...changes, pid } : each,
+    );
+    return pid;
+  }
+
   /** Writes the rules of all published ports, as a restart of Docker does after a flush. */
   writeNatRules(): void {
     const jump = '-A PREROUTING -m addrtype --dst-type LOCAL -j DOCKER';

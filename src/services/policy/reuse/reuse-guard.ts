@@ -7,25 +7,26 @@ import type { ListExchange } from '../../../cluster/lists/list-exchange.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { unlessBug } from '../../../lib/async/supervisor.ts';
 import { Worker } from '../../../lib/async/worker.ts';
-import { groupBy } from '../../../lib/collections/group-by.ts';
 import { reuse } from '../../../lib/collections/immutable.ts';
 import { messageOf } from '../../../lib/errors.ts';
 import type { Log } from '../../../lib/logging/log.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import type { NftTables, TableClaim } from '../../../linux/firewall/nft/nft-tables.ts';
-import type { System } from '../../../linux/system.ts';
 import type { Catalog } from '../../catalog/catalog.ts';
 import type { LocalContainer } from '../../catalog/local/local-container.ts';
 import { POLICY_TABLE } from '../attempt-record.ts';
+import type { ContainerPorts } from '../container-ports.ts';
 import { Holds } from './holds.ts';
 import type { HoldStore } from './holds-file.ts';
+import type { LostPorts } from './lost-ports.ts';
 import { announcedAddresses, type Owners, ownerOf } from './owners.ts';
 import { closureTables, type OwnerPorts } from './reuse-tables.ts';
 import { closuresOf, type Leases } from './sources.ts';
 
 export interface ReuseGuardOptions {
   readonly tables: Pick<NftTables, 'claim'>;
-  readonly system: Pick<System, 'findBridgePorts'>;
+  readonly search: Pick<ContainerPorts, 'find'>;
+  readonly lostPorts: Pick<LostPorts, 'update'>;
   readonly lists: Pick<ListExchange, 'ownVersion' | 'receiptOf' | 'awaitReceipts'>;
   readonly leases: () => Leases | null;
   readonly store: HoldStore;
@@ -41,8 +42,6 @@ type Containers = ReadonlyMap<Ip, LocalContainer>;
 /** The shortest and the longest pause between two checks for missing confirmations. */
 const CHECK_MS_MIN = 50;
 const CHECK_MS_MAX = 1_000;
-/** How long the kernel's events for a new bridge port are collected. */
-const PORTS_MS = 100;
 /** How long changes are collected before they are saved. */
 const SAVE_MS = 500;
 const NO_LEASES: Leases = { peers: [] };
@@ -57,10 +56,8 @@ export class ReuseGuard implements AsyncDisposable {
   readonly #saver: Worker;
   #catalog: Catalog | null = null;
   #containers: Containers | null = null;
-  /** The containers whose ports were last read; null if the ports must be read again. */
-  #portsOf: Containers | null = null;
-  /** The process by which each address's ports were found. */
-  #pids: ReadonlyMap<Ip, number> = new Map();
+  /** The containers that `ports` belongs to. */
+  #portsOf: Containers = new Map();
   #changedAtMs = performance.now();
 
   constructor(options: ReuseGuardOptions) {
@@ -114,16 +111,8 @@ export class ReuseGuard implements AsyncDisposable {
     if (!this.#holds.isEmpty) this.#writer.wake(CHECK_MS_MIN);
   }
 
-  /**
-   * Follows an event for the bridge port with this index, or with null for any port. `docker network connect` can replace
-   * a port, and change nothing else. A known port never leads to another container.
-   */
-  followPort(index: number | null): void {
-    const isKnown =
-      index !== null && [...(this.ports?.values() ?? [])].some((ports) => ports.includes(index));
-    if (isKnown) return;
-    this.#portsOf = null;
-    if (this.#containers?.size) this.#writer.wake(PORTS_MS);
+  followPorts(): void {
+    if (this.#containers?.size) void this.#writer.finish();
   }
 
   flush(): Promise<void> {
@@ -138,20 +127,17 @@ export class ReuseGuard implements AsyncDisposable {
 
   async #write(): Promise<void> {
     const containers = this.#containers;
+    const local = this.#catalog?.local ?? [];
     const nowMs = performance.now();
     this.#advance(nowMs);
     const closures = closuresOf(this.#holds.closedGroups(), this.#options.leases() ?? NO_LEASES);
     // Close an address first, and only then bind it to its next owner.
     await this.#claim.set(closureTables(closures, this.#holds.closedToRepeats(nowMs)));
     this.#saver.wake(SAVE_MS);
-    if (containers === null || containers === this.#portsOf) return;
+    if (containers === null) return;
 
-    const before = this.#portsOf;
+    const ports = await this.#readPorts(containers, local);
     this.#portsOf = containers;
-    const ports = await this.#readPorts(containers, before).catch((error: unknown) => {
-      this.#portsOf = null;
-      throw error;
-    });
     if (reuse(this.ports, ports) === this.ports) return;
     this.ports = ports;
     this.#options.onPorts();
@@ -183,29 +169,21 @@ export class ReuseGuard implements AsyncDisposable {
     this.#writer.wake(this.#holds.nextChangeMs(nowMs) - nowMs);
   }
 
-  /**
-   * Finds the owners' ports by their process, except those that were found for the same process among `before`. An owner
-   * whose ports were never found stays unguarded.
-   */
-  async #readPorts(containers: Containers, before: Containers | null): Promise<OwnerPorts> {
-    const due = [...containers].filter(
-      ([address, { pid }]) => pid !== before?.get(address)?.pid || pid !== this.#pids.get(address),
-    );
-    const pids = [...new Set(due.map(([, { pid }]) => pid))].filter((pid) => pid > 0);
-    const found = pids.length === 0 ? [] : await this.#options.system.findBridgePorts('', pids);
-    const byPid = groupBy(found, ({ pid }) => pid);
+  /** Finds the owners' ports. An owner whose ports were never found stays unguarded. */
+  async #readPorts(containers: Containers, local: readonly LocalContainer[]): Promise<OwnerPorts> {
+    const found = containers.size === 0 ? null : await this.#options.search.find(local);
     const ports = new Map<Ip, readonly number[]>();
-    const foundBy = new Map<Ip, number>();
-    for (const [address, { pid }] of containers) {
-      const earlierPid = this.#pids.get(address);
-      // Keep the ports of a container that was not looked up, has ended unreported, or whose inspection has failed.
-      const earlier = pid === 0 || pid === earlierPid ? this.ports?.get(address) : undefined;
-      const indexes = byPid.get(pid)?.map(({ index }) => index) ?? earlier;
-      if (indexes === undefined) continue;
-      ports.set(address, indexes);
-      foundBy.set(address, pid || (earlierPid ?? 0));
+    const lost = new Map<Ip, LocalContainer>();
+    for (const [address, container] of containers) {
+      const { id, pid } = container;
+      // Keep the ports of a container that has ended unreported, or whose inspection has failed.
+      const earlier =
+        pid === 0 || id === this.#portsOf.get(address)?.id ? this.ports?.get(address) : undefined;
+      const indexes = found?.get(pid)?.map(({ index }) => index) ?? earlier;
+      if (indexes !== undefined) ports.set(address, indexes);
+      if (indexes !== undefined && pid > 0 && !found?.has(pid)) lost.set(address, container);
     }
-    this.#pids = foundBy;
+    this.#options.lostPorts.update(lost);
     return ports;
   }
 }

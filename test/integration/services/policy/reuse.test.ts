@@ -63,15 +63,15 @@ test('a replaced port is looked up after its own event, and not after each remov
   const site = await a.runContainer('site', { networks: ['shop'] });
   const admin = await a.runContainer('admin', { networks: ['shop'] });
   await becomes('both bindings', () => bindings(a)().length, 2);
-  const announcePort = (port: number): void =>
-    a.system.kernel.emit({ kind: 'link', iface: 'veth1', vxlan: false, port });
+  const announcePort = (port: number, iface: string): void =>
+    a.system.kernel.emit({ kind: 'link', iface, vxlan: false, port });
 
   const replaced = { index: 7, name: 'veth1', bridge: 'tsfl-1', pid: site.pid, isHairpin: false };
   vi.spyOn(a.system, 'findBridgePorts').mockResolvedValue([replaced]);
-  announcePort(admin.pid * 10);
+  announcePort(admin.pid * 10, `veth${admin.pid}`);
   a.docker.removeContainer('admin');
   await becomes('the remaining binding', bindings(a), [`${portNumber(site.pid * 10)} . ${site.address}`]);
 
-  announcePort(replaced.index);
+  announcePort(replaced.index, replaced.name);
   await becomes('the replaced port', bindings(a), [`${portNumber(replaced.index)} . ${site.address}`]);
 });

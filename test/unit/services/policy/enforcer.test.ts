@@ -6,9 +6,11 @@ import { bridgeOf } from '../../../../src/cluster/state/networks/named-network.t
 import { HostError } from '../../../../src/lib/errors.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { NftTables } from '../../../../src/linux/firewall/nft/nft-tables.ts';
+import type { System } from '../../../../src/linux/system.ts';
 import type { Catalog } from '../../../../src/services/catalog/catalog.ts';
 import { ATTEMPTS_MAX, POLICY_TABLE } from '../../../../src/services/policy/attempt-record.ts';
-import { Enforcer, type EnforcerOptions } from '../../../../src/services/policy/enforcer.ts';
+import { ContainerPorts } from '../../../../src/services/policy/container-ports.ts';
+import { Enforcer } from '../../../../src/services/policy/enforcer.ts';
 import { portNumber } from '../../../../src/services/policy/port-numbers.ts';
 import type { OwnerPorts } from '../../../../src/services/policy/reuse/reuse-tables.ts';
 import { becomes } from '../../../support/eventually.ts';
@@ -16,7 +18,7 @@ import { recordingLog } from '../../../support/fakes/fake-agent.ts';
 import { FakeNftables } from '../../../support/in-process/fake-nftables.ts';
 import { catalogOf, SHOP, shopCluster } from '../../../support/samples/shop.ts';
 import { temporaryDirectory } from '../../../support/temporary-directory.ts';
-import { catalogWith, member, remote, restrictedCluster, withUnconfirmed } from './samples.ts';
+import { catalogWith, member, remote, withUnconfirmed } from './samples.ts';
 
 const BRIDGE = bridgeOf({ id: SHOP });
 const db = member('shop/db', 2);
@@ -26,7 +28,7 @@ const DUMP_TO_DB = { from: '10.6.1.3', to: '10.6.1.2', port: 5432, ageMs: 10_000
 /** An enforcer whose host has the port 100 + PID for each process. A later one may be given the same kernel and file. */
 function start(nftables = new FakeNftables(), denialFile = join(temporaryDirectory(), 'denials.json')) {
   const system = {
-    findBridgePorts: vi.fn<EnforcerOptions['system']['findBridgePorts']>(async (_, pids) =>
+    findBridgePorts: vi.fn<System['findBridgePorts']>(async (_, pids) =>
       pids.map((pid) => ({ index: 100 + pid, name: `veth${pid}`, bridge: BRIDGE, pid, isHairpin: false })),
     ),
     broadcastArp: vi.fn(),
@@ -35,10 +37,12 @@ function start(nftables = new FakeNftables(), denialFile = join(temporaryDirecto
   const { log, events } = recordingLog();
   const tables = new NftTables(async (argv, input) => nftables.run(argv, input), nftables);
   const guard = { ports: new Map() as OwnerPorts | null, error: null, flush: async () => undefined };
-  const enforcer = new Enforcer({ tables, system, guard, denialFile, log });
+  const search = new ContainerPorts(system);
+  const enforcer = new Enforcer({ tables, system, search, guard, denialFile, log });
   onTestFinished(() => enforcer[Symbol.asyncDispose]());
   return {
     ...{ enforcer, nftables, system, denialFile, guard },
+    announcePort: (index: number, name: string) => search.follow(index, name) && enforcer.followPorts(),
     logged: () => events.map(({ event }) => event),
     /** The index of each bound port, and its address. */
     boundPorts: () =>
@@ -102,31 +106,24 @@ describe('rules', () => {
     expect(nftables.tables()).toEqual([]);
   });
 
-  test('follow a container that gets a new port, with or without a new catalog', async () => {
-    const { follow, enforcer, system, boundPorts } = start();
-    const { state } = restrictedCluster().log;
-    const first = catalogOf(state, [db]);
-    const hasPort = (index: number) =>
-      system.findBridgePorts.mockResolvedValue([
-        { index: 7, name: 'veth', bridge: 'tsfl-other', pid: 2, isHairpin: false },
-        { index, name: 'veth', bridge: BRIDGE, pid: 2, isHairpin: false },
-      ]);
-    await follow(first);
-    hasPort(202);
-    enforcer.followPorts();
+  test('follow a container that gets a new port without a new catalog', async () => {
+    const { follow, announcePort, system, boundPorts } = start();
+    await follow(catalogWith([db]));
+    system.findBridgePorts.mockResolvedValue([
+      { index: 7, name: 'veth', bridge: 'tsfl-other', pid: 2, isHairpin: false },
+      { index: 202, name: 'veth', bridge: BRIDGE, pid: 2, isHairpin: false },
+    ]);
+    announcePort(202, 'veth');
     await becomes('the bound ports', boundPorts, ['202 . 10.6.1.2']);
-    hasPort(302);
-    enforcer.update({ ...first, local: catalogOf(state, [db]).local });
-    await becomes('the bound ports', boundPorts, ['302 . 10.6.1.2']);
   });
 
   test('follow a port that is renamed, and leave it unbound if no rule can have its name', async () => {
-    const { follow, enforcer, system, nftables } = start();
+    const { follow, announcePort, enforcer, system, nftables } = start();
     const rename = async (name: string): Promise<readonly string[]> => {
       system.findBridgePorts.mockResolvedValue([
         { index: 102, name, bridge: BRIDGE, pid: 2, isHairpin: false },
       ]);
-      enforcer.followPortName(102, name);
+      announcePort(102, name);
       await enforcer.flush();
       return nftables.items(POLICY_TABLE, 'tsf-bound-ports', 'bridge');
     };
