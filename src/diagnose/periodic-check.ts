@@ -4,10 +4,11 @@
  */
 import { ProblemLog } from '../api/problems/problem-log.ts';
 import type { Problem } from '../api/status.ts';
-import { rethrow, Worker, type WorkerOptions } from '../lib/async/worker.ts';
+import { Worker, type WorkerOptions } from '../lib/async/worker.ts';
 import type { Log } from '../lib/logging/log.ts';
+import { rethrowUnlessBusy } from '../linux/kernel.ts';
 
-/** The timing and the log of a check. Without `onError`, an exception of `find` counts as a bug. */
+/** The timing and the log of a check. Without `onError`, an exception of `find` counts as a bug, unless the kernel is busy. */
 interface CheckOptions extends Partial<Omit<WorkerOptions, 'run'>> {
   /**
    * The log that gets each new problem at once. Without it, the agent's StatusLog logs only the problems that persist.
@@ -21,7 +22,7 @@ export abstract class PeriodicCheck implements AsyncDisposable {
   #found: readonly Problem[] = [];
 
   /** The first run comes after one interval, or when the check is woken. */
-  protected constructor({ log, onError = rethrow, ...timing }: CheckOptions) {
+  protected constructor({ log, onError = rethrowUnlessBusy, ...timing }: CheckOptions) {
     const problemLog = log && new ProblemLog(log);
     const run = async (signal: AbortSignal): Promise<void> => {
       this.#found = await this.find(signal);

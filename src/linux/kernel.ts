@@ -202,6 +202,14 @@ export class KernelError extends Error {
   }
 }
 
+/**
+ * The `onError` of a task that reads the kernel. Ignores a list that changes kept interrupting, because the task is
+ * retried, and throws any other error.
+ */
+export function rethrowUnlessBusy(error: unknown): void {
+  if (!(error instanceof KernelError && error.code === 'EINTR')) throw error;
+}
+
 export interface Kernel {
   /** Reads the whole state, never a part of it. Rejects with a KernelError. */
   read(): Promise<ActualState>;

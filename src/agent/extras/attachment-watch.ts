@@ -4,7 +4,6 @@ import type { Problem } from '../../api/status.ts';
 import { PeriodicCheck } from '../../diagnose/periodic-check.ts';
 import { settlesWithin } from '../../lib/async/deadline.ts';
 import type { Log } from '../../lib/logging/log.ts';
-import { KernelError } from '../../linux/kernel.ts';
 import {
   type Attachment,
   attachmentKey,
@@ -37,15 +36,7 @@ export class AttachmentWatch extends PeriodicCheck {
   #dueAtMs: ReadonlyMap<string, number> = new Map();
 
   constructor(agent: LocalParts, log: Log) {
-    super({
-      log,
-      intervalMs: CHECK_MS,
-      onError: (error) => {
-        // Ignore kernel errors: the kernel interrupts a netlink dump while many interfaces change, and the check is
-        // retried.
-        if (!(error instanceof KernelError)) throw error;
-      },
-    });
+    super({ log, intervalMs: CHECK_MS });
     this.#agent = agent;
     this.untilClosed(
       agent.network.kernel.onEvent(({ kind }) => {

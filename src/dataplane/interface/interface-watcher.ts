@@ -16,7 +16,7 @@ import { type Cidr, cidrContains, hostCidr } from '../../lib/net/cidr.ts';
 import type { Family, Ip } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
 import { isAddressHolder } from '../../lib/net/uplinks.ts';
-import type { Kernel, KernelEvent } from '../../linux/kernel.ts';
+import { type Kernel, type KernelEvent, rethrowUnlessBusy } from '../../linux/kernel.ts';
 import { ROUTE_PROTOCOL } from '../../linux/ownership.ts';
 import { RUNTIME_BRIDGES } from '../../runtime/names.ts';
 import { isVxlanDeviceName } from '../tunnels/vxlan.ts';
@@ -81,9 +81,7 @@ export class InterfaceWatcher {
         this.#chooseAgain();
       },
       // An agent that cannot follow its interface would announce a stale address, so it ends and is started again.
-      onError: (error) => {
-        throw error;
-      },
+      onError: rethrowUnlessBusy,
     });
     this.#watchRoutes();
     this.#stopListening = options.kernel.onEvent((event) => this.#onEvent(event));

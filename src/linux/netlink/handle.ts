@@ -3,11 +3,12 @@
  * because the kernel refuses a second dump on a socket, and answers would mix. The kernel answers during send(), so
  * nothing here waits for it. Long work is done in pieces, between which the event loop runs.
  *
- * A dump that a change interrupts is retried a few times; the caller gets the whole list or an error. In a batch, each
+ * A dump that a change interrupts is retried for five seconds; the caller gets the whole list or an error. In a batch, each
  * error is reported for its own request, and the other requests are still carried out.
  */
 import { constants } from 'node:os';
-import { setImmediate as nextTurn } from 'node:timers/promises';
+import { setTimeout as delay, setImmediate as nextTurn } from 'node:timers/promises';
+import { backoffMs } from '../../lib/async/backoff.ts';
 import { serial } from '../../lib/async/serial.ts';
 import { type Cidr, cidrFamily } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipBits, ipFamily, ipToBytes } from '../../lib/net/ip.ts';
@@ -36,7 +37,12 @@ import {
 import { NETLINK_ROUTE, NetlinkSocket } from './socket.ts';
 import { parseMessages } from './structs.ts';
 
-const DUMP_ATTEMPTS = 5;
+/**
+ * The attempts for one dump, and the pauses between them. A busy runtime changes interfaces in bursts, which interrupt
+ * each immediate repetition too.
+ */
+const DUMP_ATTEMPTS = 60;
+const DUMP_PAUSE_MS = { first: 1, max: 100 } as const;
 /**
  * The most messages and bytes in one send(). The kernel handles such a batch in about half a millisecond, and even an
  * error for each message fits the receive buffer many times over.
@@ -296,15 +302,14 @@ export class NetlinkHandle {
     });
   }
 
-  /** The whole answer to a request for a list. */
-  list<T>(dump: Dump<T>): Promise<readonly T[]> {
-    return this.#exchange(dump.op, async () => {
-      for (let attempt = 0; attempt < DUMP_ATTEMPTS; attempt++) {
-        const entries = await this.#listOnce(dump);
-        if (entries !== 'interrupted') return entries;
-      }
-      throw new NetlinkError('EINTR', dump.op, 'the kernel state kept changing during the dump');
-    });
+  /** The whole answer to a request for a list. Other exchanges go on while it waits for a quiet kernel. */
+  async list<T>(dump: Dump<T>): Promise<readonly T[]> {
+    for (let attempt = 0; attempt < DUMP_ATTEMPTS; attempt++) {
+      if (attempt > 0) await delay(backoffMs(attempt, DUMP_PAUSE_MS.first, DUMP_PAUSE_MS.max));
+      const entries = await this.#exchange(dump.op, () => this.#listOnce(dump));
+      if (entries !== 'interrupted') return entries;
+    }
+    throw new NetlinkError('EINTR', dump.op, 'the kernel state kept changing during the dump');
   }
 
   async #listOnce<T>(dump: Dump<T>): Promise<readonly T[] | 'interrupted'> {

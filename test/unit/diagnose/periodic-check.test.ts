@@ -3,6 +3,7 @@ import { problem } from '../../../src/api/problems/catalogue.ts';
 import type { Problem } from '../../../src/api/status.ts';
 import { PeriodicCheck } from '../../../src/diagnose/periodic-check.ts';
 import { supervise } from '../../../src/lib/async/supervisor.ts';
+import { KernelError } from '../../../src/linux/kernel.ts';
 
 const INTERVAL_MS = 30_000;
 const MISSING = problem('device-missing', { device: 'flannel.1' });
@@ -73,4 +74,17 @@ test('close ends the subscriptions once, and nothing runs after it', async () =>
   await vi.advanceTimersByTimeAsync(INTERVAL_MS);
   expect(unsubscribe).toHaveBeenCalledOnce();
   expect(check.find).not.toHaveBeenCalled();
+});
+
+test.each([
+  ['EINTR', 0],
+  ['EBADMSG', 1],
+])("passes the kernel's %s to its supervisor %d times", async (code, times) => {
+  const onFailure = vi.fn();
+  const checks: SampleCheck[] = [];
+  supervise({ onFailure, workers: [] }, () => checks.push(new SampleCheck()));
+  await using check = checks[0];
+  check?.find.mockRejectedValue(new KernelError(code, 'list links', 'no list'));
+  await check?.recheck();
+  expect(onFailure).toHaveBeenCalledTimes(times);
 });
