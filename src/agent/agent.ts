@@ -7,7 +7,7 @@
 import type { WireguardKeys } from '../cluster/certificates/wireguard-keys.ts';
 import { removeOtherEpochs } from '../cluster/cluster-file.ts';
 import { readInitPeers } from '../config/setup-record.ts';
-import { updateBootFilters } from '../dataplane/firewall/drivers/boot-filter.ts';
+import { updateBootFilters } from '../dataplane/firewall/standby/boot-filters.ts';
 import { EXIT, type ExitCode } from '../lib/errors.ts';
 import type { ProcessLog } from '../lib/logging/log.ts';
 import { AppliedCni } from '../runtime/cni/applied.ts';

@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import type { Conclusion } from '../../src/api/why.ts';
-import { NetworksBootFilter } from '../../src/dataplane/firewall/drivers/boot-filter.ts';
+import { BootFilters } from '../../src/dataplane/firewall/standby/boot-filters.ts';
 import { type DebianEngine, ENGINES, type Engine, startEngine } from '../support/docker/docker-engine.ts';
 import { eventually, passes, until } from '../support/eventually.ts';
 import type { Agent } from '../support/lab/agent.ts';
@@ -563,9 +563,9 @@ describe('named networks on Docker 20.10 and 28', () => {
     const units = join(a.host.directory, 'etc/systemd/system');
     mkdirSync(units, { recursive: true });
     writeFileSync(join(units, 'docker.service'), '[Service]\nExecStart=/usr/sbin/dockerd\n');
-    const bootFilter = new NetworksBootFilter(a.host.directory);
-    await bootFilter.write({ port: VXLAN_PORT, vni: 1 });
-    for (const { key, value } of parseUnit(readFileSync(bootFilter.path, 'utf8')))
+    const bootFilters = new BootFilters(a.host.directory);
+    await bootFilters.sync('bridge', { vxlan: { port: VXLAN_PORT, vni: 1 } });
+    for (const { key, value } of parseUnit(readFileSync(bootFilters.path('bridge'), 'utf8')))
       if (key === 'ExecStartPre') await a.host.run(execArguments(value.slice(1)));
     await a.startEngine();
     await a.startContainers();

@@ -5,7 +5,7 @@ import { problem } from '../../api/problems/catalogue.ts';
 import type { Docker0Move } from '../../api/problems/docker0-move.ts';
 import type { Problem } from '../../api/status.ts';
 import { ownSubnets } from '../../cluster/state/leases/lease.ts';
-import { BootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
+import { BootFilters } from '../../dataplane/firewall/standby/boot-filters.ts';
 import { groupBy } from '../../lib/collections/group-by.ts';
 import { bridgeRanges } from '../../lib/net/bridges.ts';
 import { existingNetwork } from '../../runtime/cni/existing-network.ts';
@@ -119,7 +119,7 @@ export function runtimeProblems(agent: LocalParts, dataDir: string): readonly Pr
   if (network === null) return [];
   if (state === null) return isDockerStopped(agent, dataDir) ? [problem('docker-not-running', {})] : [];
   const { environment, root } = agent.network.system;
-  const isFilteredAtBoot = !isStartedBySystemd(environment) || new BootFilter(root).exists();
+  const isFilteredAtBoot = !isStartedBySystemd(environment) || new BootFilters(root).exists('ingress');
   const docker = { networks: state.networks, containers: agent.extras.engine.containers };
   const { services, lastLists } = agent.extras;
   const present = agent.extras.read('reports', ({ containers }) => containers.present());

@@ -1,7 +1,7 @@
 /** Starts the firewall rules that limit the outbound traffic of Compose projects (`--egress-projects`). */
 
-import { NetworksBootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
 import { environmentOf } from '../../dataplane/firewall/drivers/restrictions.ts';
+import { BootFilters } from '../../dataplane/firewall/standby/boot-filters.ts';
 import { ipFamily } from '../../lib/net/ip.ts';
 import { serviceRuntime } from '../../runtime/engine/engine-socket.ts';
 import { EgressKeeper, type HostEnvironment } from '../../services/policy/egress/egress-keeper.ts';
@@ -24,7 +24,7 @@ export function startEgress({ network, extras, resources, log, parts, provide }:
     readEnvironment: () => hostEnvironment({ network, extras }),
     tables: resources.urgentTables,
     system,
-    bootFilter: runtime && new NetworksBootFilter(system.root, runtime).projects,
+    bootFilters: runtime && new BootFilters(system.root, runtime),
     path: dataFiles(resources.start.dataDir).egress,
     log,
   });

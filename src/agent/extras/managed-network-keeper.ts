@@ -9,7 +9,7 @@ import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { subnetsOf } from '../../cluster/state/leases/lease.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
-import { BootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
+import { BootFilters } from '../../dataplane/firewall/standby/boot-filters.ts';
 import { containerMtu } from '../../dataplane/mtu.ts';
 import { untilAborted } from '../../lib/async/deadline.ts';
 import { Worker } from '../../lib/async/worker.ts';
@@ -159,7 +159,7 @@ export class ManagedNetworkKeeper implements AsyncDisposable {
       );
       this.#backoff.record('create', null, performance.now());
       if (plan.isOpen && client.socketPath === DEFAULT_SOCKET)
-        await new BootFilter(unit.root).write([NETWORK_DEVICE]);
+        await new BootFilters(unit.root).sync('ingress', [NETWORK_DEVICE]);
     } catch (error) {
       this.#fail(systemReason(error));
     }

@@ -9,7 +9,7 @@ import { basename, join } from 'node:path';
 import { inTermsOf } from '../../api/problems/catalogue.ts';
 import { checkApi, liveRestoreNote } from '../../api/problems/runtime-terms.ts';
 import { CLUSTER_FILE } from '../../cluster/cluster-file.ts';
-import { BootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
+import { BootFilters } from '../../dataplane/firewall/standby/boot-filters.ts';
 import { deadline } from '../../lib/async/deadline.ts';
 import type { ErrorCode } from '../../lib/error-codes.ts';
 import { EXIT, systemReason, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
@@ -212,14 +212,14 @@ function engineFailure(error: EngineError, socket: string, runtime: Runtime): Us
 }
 
 /**
- * Installs the boot filter (boot-filter.ts) for bridges that Docker opens to every host of the LAN. The agent's rules
- * protect those bridges while it runs; the boot filter protects them from a boot until the agent starts.
+ * Installs the ingress filter's drop-in for bridges that Docker opens to every host of the LAN. The agent's rules
+ * protect those bridges while it runs; the drop-in protects them from a boot until the agent starts.
  */
 async function filterAtBoot(unit: DockerUnit, openBridges: readonly string[]): Promise<void> {
-  const bootFilter = new BootFilter(unit.root);
-  await bootFilter
-    .write(openBridges)
-    .catch((cause: Error) => Promise.reject(notWritten(bootFilter.path, cause)));
+  const bootFilters = new BootFilters(unit.root);
+  await bootFilters
+    .sync('ingress', openBridges)
+    .catch((cause: Error) => Promise.reject(notWritten(bootFilters.path('ingress'), cause)));
 }
 
 async function applyPlan(

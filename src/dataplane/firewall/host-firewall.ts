@@ -28,7 +28,6 @@ import type { NftablesCounters } from '../../linux/netlink/firewall/nftables.ts'
 import { procSysctls, type Sysctls } from '../../linux/proc/sysctl.ts';
 import { broadcastArp } from '../../linux/sockets/arp.ts';
 import { AlsoShared } from './drivers/also-shared.ts';
-import type { DeparturesBootFilter, NetworksBootFilter, SubnetBootFilter } from './drivers/boot-filter.ts';
 import { Failures } from './drivers/failures.ts';
 import { FamilyDrivers } from './drivers/family-drivers.ts';
 import { ForeignCheck, type RouteLookup } from './drivers/foreign-check.ts';
@@ -53,6 +52,7 @@ import { findLocalBridges } from './rules/main/local-bridges.ts';
 import { restrictedNetworks } from './rules/restricted/restriction-tables.ts';
 import { withNetworks } from './rules/variants.ts';
 import { distinct, NO_RESULT, RulesPass, type RulesResult } from './rules-pass.ts';
+import type { BootFilters } from './standby/boot-filters.ts';
 
 /** The most rounds of one `apply`. Rules that another program keeps undoing wait for the next `apply`. */
 const ROUNDS_MAX = 3;
@@ -84,12 +84,10 @@ interface HostFirewallOptions {
   readonly lookup?: RouteLookup;
   /** Reads the DNS servers that containers get. */
   readonly resolvers?: () => readonly Ip[];
-  /** Keeps named networks closed at the next boot. Left out on a host where systemd does not start Docker. */
-  readonly bootFilter?: NetworksBootFilter;
-  /** Keeps the IPv6 subnet closed at the next boot, like `bootFilter`. */
-  readonly subnetBootFilter?: SubnetBootFilter;
-  /** Loads the departure filter at the next boot, like `bootFilter`. Left out on Kubernetes too. */
-  readonly departuresBootFilter?: DeparturesBootFilter | undefined;
+  /** The drop-ins for the next boot. Left out on a host where systemd does not start the runtime. */
+  readonly bootFilters?: BootFilters | null;
+  /** Whether to keep the departure filter's drop-in until `remove`, as the agent of a member does. */
+  readonly filtersDepartures?: boolean;
   /** Runs the tools; by default each as a new process in this network namespace. */
   readonly exec?: Exec;
   readonly sysctls?: Sysctls;
@@ -129,7 +127,6 @@ export class HostFirewall implements Firewall {
   readonly #resolvers: () => readonly Ip[];
   readonly #pass: RulesPass;
   readonly #removal: Removal;
-  readonly #departuresBootFilter: DeparturesBootFilter | undefined;
   /** The result of the last pass that has read the rules. */
   #rules: RulesResult = NO_RESULT;
   /** How many passes in a row had a failure, which sets the pause before the next try. */
@@ -147,7 +144,7 @@ export class HostFirewall implements Firewall {
   readonly #enqueue = serial();
 
   constructor(options: HostFirewallOptions) {
-    const { watch } = options;
+    const { watch, bootFilters = null, filtersDepartures = false } = options;
     const tools = withOldVerdictMaps(scopingExec(options.exec ?? exec, watch));
     const run = watch === null ? tools : selectiveExec(cachingExec(tools, watch), watch, WITHOUT_SERVICES);
     const tables = new NftTables(run, watch, options.isPassive);
@@ -164,26 +161,28 @@ export class HostFirewall implements Firewall {
     this.#counters = options.counters;
     this.#interfaces = options.interfaces;
     this.#resolvers = options.resolvers ?? (() => []);
-    this.#departuresBootFilter = options.departuresBootFilter;
 
-    this.#isolation = new Isolation(
-      tables,
-      { sysctls, broadcastArp: options.broadcastArp ?? broadcastArp },
-      options.bootFilter ?? null,
-    );
+    this.#isolation = new Isolation(tables, { sysctls, broadcastArp: options.broadcastArp ?? broadcastArp });
     this.#families = {
       4: new FamilyDrivers(run, tables, 4, watch, this.#foreignTables),
       6: new FamilyDrivers(run, tables, 6, watch, this.#foreignTables),
     };
-    const subnetFilter = new SubnetFilter(this.#families, options.subnetBootFilter ?? null);
-    const parts = { families: this.#families, isolation: this.#isolation, subnetFilter, records, sysctls };
+    const subnetFilter = new SubnetFilter(this.#families, bootFilters);
+    const parts = {
+      families: this.#families,
+      isolation: this.#isolation,
+      subnetFilter,
+      records,
+      sysctls,
+      bootFilters,
+      filtersDepartures,
+    };
     this.#removal = new Removal({ ...parts, tables, interfaces: options.interfaces });
     this.#pass = new RulesPass({
       ...parts,
       exec: run,
       watch,
       removal: this.#removal,
-      departuresBootFilter: options.departuresBootFilter,
       adoptsFlannel: options.adoptsFlannel === true,
     });
   }
@@ -423,7 +422,6 @@ export class HostFirewall implements Firewall {
     this.#rules = NO_RESULT;
     this.#otherFailures = [];
     this.#foreignCheck.clear();
-    await this.#departuresBootFilter?.remove();
     return await this.#removal.removeAll(keepsTunnelClosed);
   }
 }

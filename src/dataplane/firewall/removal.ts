@@ -42,6 +42,7 @@ import { type FilteredSubnet, subnetFilterTables } from './rules/main/subnet-fil
 import { EGRESS_TABLE } from './rules/restricted/egress.ts';
 import { RESTRICTION_TABLE } from './rules/restricted/restriction-tables.ts';
 import { ROUTING_TABLE } from './rules/routing-table.ts';
+import type { BootFilters } from './standby/boot-filters.ts';
 
 interface RemovalParts {
   readonly tables: NftTables;
@@ -50,6 +51,8 @@ interface RemovalParts {
   readonly subnetFilter: SubnetFilter;
   readonly records: Records;
   readonly sysctls: Sysctls;
+  readonly bootFilters: BootFilters | null;
+  readonly filtersDepartures: boolean;
   readonly interfaces: () => Promise<HostInterfaces>;
 }
 
@@ -91,7 +94,8 @@ export class Removal {
 
   /** Removes the rules and restores the sysctls, and returns what has to stay. Throws TsflannelError. */
   async removeAll(keepsTunnelClosed: boolean): Promise<FirewallRemains> {
-    const { tables, families, isolation, records, interfaces } = this.#parts;
+    const { tables, families, isolation, records, interfaces, bootFilters, filtersDepartures } = this.#parts;
+    if (filtersDepartures) await bootFilters?.sync('departure', null);
     const before = await records.readFound();
 
     const hasBridgeFilter = await isolation.remove(await interfaces(), keepsTunnelClosed);

@@ -12,8 +12,6 @@ import { combine, type Outcome, updatedIf } from '../../linux/firewall/outcome.t
 import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
 import { isInUserNamespace } from '../../linux/proc/capabilities.ts';
 import { FORWARDING, type Sysctls } from '../../linux/proc/sysctl.ts';
-import type { DeparturesBootFilter } from './drivers/boot-filter.ts';
-import { keepDeparturesBootFilter } from './drivers/departure-filter.ts';
 import { Failures } from './drivers/failures.ts';
 import type { FamilyDrivers } from './drivers/family-drivers.ts';
 import { applyFamily, type FamilyApplied } from './drivers/family-firewall.ts';
@@ -28,6 +26,8 @@ import type { Removal } from './removal.ts';
 import { type FirewallConfig, familyOf, localNetworks } from './rules/config.ts';
 import { type FilterFound, NOTHING_MISSING } from './rules/iptables/iptables-filter.ts';
 import { withNetworks } from './rules/variants.ts';
+import type { BootFilters } from './standby/boot-filters.ts';
+import { keepBootFilters } from './standby/keeper.ts';
 
 interface PassParts {
   readonly exec: Exec;
@@ -38,9 +38,12 @@ interface PassParts {
   readonly isolation: Isolation;
   readonly subnetFilter: SubnetFilter;
   readonly removal: Removal;
-  readonly departuresBootFilter: DeparturesBootFilter | undefined;
+  readonly bootFilters: BootFilters | null;
+  readonly filtersDepartures: boolean;
   readonly adoptsFlannel: boolean;
 }
+
+type FamilyResult = FamilyApplied & { readonly closed: Observed['closed'] };
 
 /** What a pass over the rules has achieved. */
 export interface RulesResult {
@@ -79,7 +82,7 @@ export class RulesPass {
     interfaces: HostInterfaces,
     openBefore: readonly string[],
   ): Promise<RulesResult> {
-    const { removal, adoptsFlannel, departuresBootFilter } = this.#parts;
+    const { removal, subnetFilter, adoptsFlannel, bootFilters, filtersDepartures } = this.#parts;
     const failures = new Failures();
     const families = config.families.map(familyOf);
     // This reads found.json, so a damaged file ends the pass before anything is changed.
@@ -92,7 +95,7 @@ export class RulesPass {
     const isolation = await this.#parts.isolation.apply(config, interfaces, established, failures);
 
     const isolated = withNetworks(config, isolation.bridges);
-    const applied = new Map<Family, FamilyApplied>();
+    const applied = new Map<Family, FamilyResult>();
     for (const f of families) applied.set(f, await this.#applyFamily(f, isolated, interfaces, failures));
 
     const forwardable = families.filter((f) => applied.get(f)?.mayForward);
@@ -101,9 +104,10 @@ export class RulesPass {
         ? await failures.attempt("Cannot remove flannel's rules", () => this.#removeFlannel(config, families))
         : 'unchanged';
 
-    const atBoot = departuresBootFilter
-      ? await keepDeparturesBootFilter(departuresBootFilter, config, interfaces)
-      : [];
+    const ipv6 = applied.get(6);
+    const subnet = ipv6 ? subnetFilter.filtered(ipv6.closed, interfaces) : null;
+    const facts = { config, interfaces, restrictions: isolation.restrictions, subnet, filtersDepartures };
+    const atBoot = bootFilters === null ? [] : await keepBootFilters(bootFilters, facts);
 
     const results = [...applied.values()];
     const closedNetworks = findClosedNetworks(networks, established, isolation, applied.get(4));
@@ -137,7 +141,7 @@ export class RulesPass {
     config: FirewallConfig,
     interfaces: HostInterfaces,
     failures: Failures,
-  ): Promise<FamilyApplied> {
+  ): Promise<FamilyResult> {
     const { records, subnetFilter } = this.#parts;
     const { sysctls, filters } = await records.readFound();
     const isOn = (await this.#parts.sysctls.read(FORWARDING[f])) !== '0';
@@ -160,8 +164,7 @@ export class RulesPass {
       { found: filters[f] ?? NOTHING_MISSING, isRecorded: f in filters, store, storeObserved },
       failures,
     );
-    const atBoot = f === 6 ? await subnetFilter.keepBootFilter(config, closed, interfaces) : [];
-    return { ...applied, problems: [...applied.problems, ...atBoot] };
+    return { ...applied, closed };
   }
 }
 

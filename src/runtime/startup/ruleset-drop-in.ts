@@ -2,19 +2,18 @@
  * The text of a drop-in that loads nftables rules before a unit starts. The rules are an argument of the command, because
  * SELinux does not let nft read files in systemd's directories. deploy/debian/postrm reads them too. Pure.
  */
-import { SCOPE_TABLE } from '../../linux/firewall/nft/nft-description.ts';
-import { emptyScope, plainType } from '../../linux/firewall/nft/nft-text.ts';
+import { SCOPE_TABLE, type Table, type TableName } from '../../linux/firewall/nft/nft-description.ts';
+import { dropTable, emptyScope, plainType, tableText } from '../../linux/firewall/nft/nft-text.ts';
 import type { Runtime } from '../runtime.ts';
 
 export interface RulesetDropIn {
   readonly comment: string;
   /** The rules are loaded unless a table of this name exists in `family`, which is `ip` by default. */
-  readonly table: string;
+  readonly table: TableName;
   readonly family?: 'ip' | 'ip6';
-  /** Input for nft, with one statement or brace on each line. */
-  readonly ruleset: string;
-  /** Replaces the test for the table: shell statements that exit if no rules are needed. They get `argument` as $2. */
-  readonly check?: { readonly script: string; readonly argument: string };
+  readonly tables: readonly Table[];
+  /** Shell statements that exit if no rules are needed. With them, the rules replace a table that exists. */
+  readonly check?: string | undefined;
   /** What follows if the rules are missing. */
   readonly risk?: string;
 }
@@ -40,7 +39,7 @@ export function rulesetDropInText(
     comment,
     table,
     family = 'ip',
-    ruleset,
+    tables,
     check,
     risk = 'external hosts may reach containers',
   }: RulesetDropIn,
@@ -49,6 +48,9 @@ export function rulesetDropInText(
   // The message is passed in a variable, because "systemctl status" prints the command line, and would show the error
   // text on a healthy host too.
   const variable = `NOTE_${table.toUpperCase().replaceAll('-', '_')}`;
+  const ruleset = tables
+    .map((one) => (check ? dropTable(one.family, table) : '') + tableText(table, one))
+    .join('');
   // systemd joins the lines, so each statement needs a semicolon.
   const lines = ruleset
     .trimEnd()
@@ -56,7 +58,7 @@ export function rulesetDropInText(
     .filter((line) => line !== '')
     .map((line) => `  ${escapedInQuotes(line.replaceAll('\t', '  '))}${/[{;]$/.test(line) ? '' : ';'} \\\n`);
   const test = check
-    ? `${escapedInQuotes(check.script)}; `
+    ? `${escapedInQuotes(check)}; `
     : `nft list table ${family} ${table} >/dev/null 2>&1 || `;
   return `${comment}
 
@@ -65,7 +67,7 @@ Environment="${variable}=${failure}"
 ExecStartPre=-/bin/sh -c '${ruleset.includes(VERDICT_MAP) ? FOR_OLD_NFT : ''}${test}nft "$$1" || \\
 { [ $$? = 139 ] && nft "$$1 ${emptyScope(SCOPE_TABLE)}" >/dev/null; } || \\
 { echo "$$${variable}" >&2; exit 1; }' sh '\\
-${lines.join('')}'${check ? ` '${escapedInQuotes(check.argument)}'` : ''}
+${lines.join('')}'
 `;
 }
 

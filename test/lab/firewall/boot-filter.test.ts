@@ -2,7 +2,7 @@
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { beforeEach, expect, test } from 'vitest';
-import { BootFilter } from '../../../src/dataplane/firewall/drivers/boot-filter.ts';
+import { BootFilters } from '../../../src/dataplane/firewall/standby/boot-filters.ts';
 import type { Container, Host } from '../../support/lab/lab.ts';
 import { twoHosts } from '../../support/lab/lab-firewall.ts';
 import { isBlocked, listen, PORT, seenAs } from '../../support/lab/sockets.ts';
@@ -12,7 +12,7 @@ import { execArguments, parseUnit } from '../../support/unit-file.ts';
 let host: Host;
 let externalHost: Host;
 let box: Container;
-let guard: BootFilter;
+let filters: BootFilters;
 
 useLab(async (lab) => {
   ({ a: host, externalHost } = await twoHosts(lab));
@@ -21,8 +21,8 @@ useLab(async (lab) => {
   await listen(box);
   mkdirSync(join(host.directory, 'etc/systemd/system'), { recursive: true });
   writeFileSync(join(host.directory, 'etc/systemd/system/docker.service'), '[Service]\n');
-  guard = new BootFilter(host.directory);
-  await guard.write(['tsfl0']);
+  filters = new BootFilters(host.directory);
+  await filters.sync('ingress', ['tsfl0']);
 });
 beforeEach(async () => {
   await host.run(['nft', 'flush', 'ruleset']);
@@ -30,7 +30,7 @@ beforeEach(async () => {
 
 /** Runs the drop-in's ExecStartPre, as systemd does before it starts Docker. */
 async function dockerStarts(): Promise<void> {
-  const unit = parseUnit(readFileSync(guard.path, 'utf8'));
+  const unit = parseUnit(readFileSync(filters.path('ingress'), 'utf8'));
   for (const { key, value } of unit.filter((setting) => setting.key === 'ExecStartPre')) {
     expect([key, value[0]]).toEqual(['ExecStartPre', '-']);
     await host.run(execArguments(value.slice(1)));
@@ -55,7 +55,7 @@ test('the boot filter leaves the table of a running agent unchanged', async () =
 });
 
 test('the boot filter is removed with its directory', async () => {
-  expect([guard.exists(), await guard.remove(), guard.exists()]).toEqual([true, true, false]);
-  expect([await guard.remove(), existsSync(dirname(guard.path))]).toEqual([false, false]);
-  await guard.write(['tsfl0']);
+  await filters.sync('ingress', null);
+  expect(existsSync(dirname(filters.path('ingress')))).toBe(false);
+  await filters.sync('ingress', ['tsfl0']);
 });

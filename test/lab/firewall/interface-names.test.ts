@@ -1,7 +1,8 @@
 /** Interface names with characters that mean something to nft or iptables, on a real kernel. */
 import { expect, test } from 'vitest';
-import { ingressFilterRuleset } from '../../../src/dataplane/firewall/rules/main/ingress-filter.ts';
+import { ingressFilterTables, NFT_TABLE } from '../../../src/dataplane/firewall/rules/main/ingress-filter.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
+import { tableText } from '../../../src/linux/firewall/nft/nft-text.ts';
 import type { Host } from '../../support/lab/lab.ts';
 import { firewallOn, labConfig, MEMBERS, runTool } from '../../support/lab/lab-firewall.ts';
 import { useLab } from '../../support/lab/use-lab.ts';
@@ -63,7 +64,13 @@ test('a bridge whose name nft cannot write leaves the other rules intact', async
   const config = configWith('eth0');
   const families = config.families.map((family) => ({ ...family, bridge: 'b" drop #' }));
   await firewallOn(host).firewall.apply({ ...config, families });
-  await runTool(host, 'nft -f -', ingressFilterRuleset(4, ['b"x', 'tsfl0']));
+  await runTool(
+    host,
+    'nft -f -',
+    ingressFilterTables(4, ['b"x', 'tsfl0'])
+      .map((table) => tableText(NFT_TABLE, table))
+      .join(''),
+  );
   expect(await runTool(host, 'nft list table ip tsflannel')).toContain(
     'oifname "tsfl0" iifname != "tsfl0" ct',
   );

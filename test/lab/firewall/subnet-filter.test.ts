@@ -2,15 +2,11 @@
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeEach, expect, onTestFinished, test } from 'vitest';
-import {
-  DeparturesBootFilter,
-  SubnetBootFilter,
-} from '../../../src/dataplane/firewall/drivers/boot-filter.ts';
 import { OBSERVED_FILE } from '../../../src/dataplane/firewall/drivers/observed-file.ts';
 import { HostFirewall } from '../../../src/dataplane/firewall/host-firewall.ts';
 import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
+import { BootFilters } from '../../../src/dataplane/firewall/standby/boot-filters.ts';
 import { type Exec, exec } from '../../../src/linux/firewall/exec.ts';
-import { DOCKER } from '../../../src/runtime/runtimes.ts';
 import { resetHost } from '../../support/lab/docker-rules.ts';
 import type { Container, Host } from '../../support/lab/lab.ts';
 import {
@@ -128,11 +124,8 @@ test('drop-ins for the next boot that cannot be written are reported until they 
   const units = join(root, 'etc/systemd/system');
   mkdirSync(units, { recursive: true });
   writeFileSync(join(units, 'docker.service'), '[Service]\n');
-  const dropIns = {
-    subnetBootFilter: new SubnetBootFilter(root),
-    departuresBootFilter: new DeparturesBootFilter(root, DOCKER, 'cluster.json'),
-  };
-  const paths = Object.values(dropIns).map(({ path }) => path);
+  const bootFilters = new BootFilters(root);
+  const paths = [bootFilters.path('subnet'), bootFilters.path('departure')];
   const withDropIns = new HostFirewall({
     foundFile: join(root, 'run', 'firewall.json'),
     watch: null,
@@ -140,7 +133,8 @@ test('drop-ins for the next boot that cannot be written are reported until they 
     exec: tools,
     sysctls: sysctlsOf(host),
     interfaces: () => interfacesOf(host),
-    ...dropIns,
+    bootFilters,
+    filtersDepartures: true,
   });
   const reported = async (): Promise<readonly string[]> => {
     await withDropIns.apply(DUAL_STACK);
@@ -154,5 +148,5 @@ test('drop-ins for the next boot that cannot be written are reported until they 
   expect(await reported()).toEqual(paths.map((path) => expect.stringContaining(`Cannot write ${path}: `)));
   for (const path of paths) rmSync(path, { recursive: true });
   expect(await reported()).toEqual([]);
-  expect(Object.values(dropIns).map((dropIn) => dropIn.exists())).toEqual([true, true]);
+  expect([bootFilters.exists('subnet'), bootFilters.exists('departure')]).toEqual([true, true]);
 });

@@ -103,7 +103,7 @@ function createEgressWriter(tables: NftTables): Writer {
     readEnvironment: async () => ({ nearby: [], resolvers: [], hostAddresses: [] }),
     tables,
     system: LINUX,
-    bootFilter: null,
+    bootFilters: null,
     path: join(directory, 'egress.json'),
     log: Object({ warn: vi.fn() }),
   });

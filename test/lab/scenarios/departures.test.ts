@@ -2,13 +2,12 @@
  * While a member lacks its routes, its containers' packets for remote containers stay off the default route. The router
  * has the remote container's addresses too, as a machine in an overlapping range would, so it gets whatever leaks.
  */
-import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { DeparturesBootFilter } from '../../../src/dataplane/firewall/drivers/boot-filter.ts';
 import { guessLocalBridges } from '../../../src/dataplane/firewall/rules/main/local-bridges.ts';
+import { BootFilters } from '../../../src/dataplane/firewall/standby/boot-filters.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
-import { DOCKER } from '../../../src/runtime/runtimes.ts';
 import { type Agent, executable } from '../../support/lab/agent.ts';
 import { addIpv6, configFile, DUAL_STACK, fourHosts, startCluster } from '../../support/lab/cluster.ts';
 import type { Container } from '../../support/lab/lab.ts';
@@ -88,32 +87,27 @@ test(`an agent of this build, and one of ${OLDEST_SUPPORTED}, ends the filter`, 
   }
 });
 
-test("the drop-in loads the filter only on a member that lacks its routes, whatever its data directory's name", async () => {
+test('the drop-in loads the filter only on a member that lacks its routes', async () => {
   const { host } = b;
   mkdirSync(join(host.directory, 'etc/systemd/system'), { recursive: true });
   writeFileSync(join(host.directory, 'etc/systemd/system/docker.service'), '[Service]\n');
-  const clusterFile = join(host.directory, 'my "$HOME"');
-  const bootFilter = new DeparturesBootFilter(host.directory, DOCKER, clusterFile);
-  await bootFilter.write({
+  const bootFilters = new BootFilters(host.directory);
+  await bootFilters.sync('departure', {
     ranges: [toCidr('10.5.0.0/16'), toCidr('fd05::/48')],
     bridges: guessLocalBridges([]),
   });
   const beforeDocker = async (): Promise<void> => {
-    for (const { key, value } of parseUnit(readFileSync(bootFilter.path, 'utf8')))
+    for (const { key, value } of parseUnit(readFileSync(bootFilters.path('departure'), 'utf8')))
       if (key === 'ExecStartPre') await host.run(execArguments(value.slice(1)));
   };
 
-  writeFileSync(clusterFile, '');
   await beforeDocker();
   await expectContainersTalk();
 
   await b.json(['down']);
   await host.run(['nft', 'flush', 'ruleset']);
-  renameSync(clusterFile, `${clusterFile}.gone`);
-  await beforeDocker();
   expect(await leaks(true)).toEqual([true, true]);
 
-  writeFileSync(clusterFile, '');
   await beforeDocker();
   const loaded = await host.run(['nft', 'list', 'ruleset']);
   expect(await leaks(false)).toEqual([false, false]);

@@ -28,9 +28,10 @@ import { readLeaseCache } from '../../../src/cluster/state/leases/lease-cache.ts
 import { decodeSnapshotFile } from '../../../src/cluster/state/snapshot-file.ts';
 import { NO_READING } from '../../../src/cluster/time/downtime.ts';
 import { readSetupRecord } from '../../../src/config/setup-record.ts';
-import { BootFilter, updateBootFilters } from '../../../src/dataplane/firewall/drivers/boot-filter.ts';
 import { readFound } from '../../../src/dataplane/firewall/drivers/found-file.ts';
 import { readObserved } from '../../../src/dataplane/firewall/drivers/observed-file.ts';
+import { openBridgesIn } from '../../../src/dataplane/firewall/rules/main/ingress-filter.ts';
+import { BootFilters, updateBootFilters } from '../../../src/dataplane/firewall/standby/boot-filters.ts';
 import { RESTRICTIONS_FORMAT } from '../../../src/dataplane/networks/former-networks.ts';
 import { StateFile, type StateFormat } from '../../../src/lib/files/state-file.ts';
 import { createLog } from '../../../src/lib/logging/log.ts';
@@ -162,10 +163,10 @@ describe.each(ALL_RELEASES)('the files of %s', (release) => {
     );
   });
 
-  if (new BootFilter(c).exists())
+  if (new BootFilters(c).exists('ingress'))
     test('for the boot filter still protect the bridge of the network tsflannel', async () => {
       await updateBootFilters(c);
-      expect(await new BootFilter(c).readBridges()).toEqual([NETWORK_DEVICE]);
+      expect(openBridgesIn(await new BootFilters(c).read('ingress'))).toEqual([NETWORK_DEVICE]);
     });
 
   test('for NetworkManager are converted, and that for docker0 can be removed', async () => {

@@ -8,7 +8,7 @@ import {
   requireNoWaitingBip,
   requireSeparateBip,
 } from '../../../src/cli/docker/docker-apply.ts';
-import { BootFilter } from '../../../src/dataplane/firewall/drivers/boot-filter.ts';
+import { BootFilters } from '../../../src/dataplane/firewall/standby/boot-filters.ts';
 import { DockerUnit } from '../../../src/runtime/startup/docker-unit.ts';
 import { userErrorOf } from '../../support/fakes/fake-agent.ts';
 import { FakeEngine } from '../../support/fakes/fake-engine.ts';
@@ -236,11 +236,11 @@ describe('the Docker drop-in', () => {
   test('comes with an ingress filter if Docker allows direct routing to containers', async () => {
     const plain = unitOf(files);
     await applyDropIn(PLACES, plain, noEngine, OPTIONS);
-    expect(new BootFilter(plain.root).exists()).toBe(false);
+    expect(new BootFilters(plain.root).exists('ingress')).toBe(false);
     const options = '{"firewall-backend": "nftables", "allow-direct-routing": true}';
     const told = unitOf({ ...files, 'etc/docker/daemon.json': options });
     await applyDropIn(PLACES, told, noEngine, OPTIONS);
-    expect(new BootFilter(told.root).exists()).toBe(true);
+    expect(new BootFilters(told.root).exists('ingress')).toBe(true);
   });
 
   test("is refused while the managed network has the host's subnet, because Docker would not start", async () => {

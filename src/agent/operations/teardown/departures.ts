@@ -2,22 +2,22 @@
 import { existsSync } from 'node:fs';
 import { type LeaseSnapshot, ownSubnets, subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import { type NetworkConfig, networksOf } from '../../../config/network-config.ts';
-import { DeparturesBootFilter } from '../../../dataplane/firewall/drivers/boot-filter.ts';
 import type { HostFirewall } from '../../../dataplane/firewall/host-firewall.ts';
 import type { HostInterfaces } from '../../../dataplane/firewall/inspection/routing-zones.ts';
 import { departureTables, withSubnetBridges } from '../../../dataplane/firewall/rules/departure-filter.ts';
 import { guessLocalBridges } from '../../../dataplane/firewall/rules/main/local-bridges.ts';
 import { TRAFFIC_TABLE } from '../../../dataplane/firewall/rules/traffic-table.ts';
+import type { BootFilters } from '../../../dataplane/firewall/standby/boot-filters.ts';
 import { messageOf } from '../../../lib/errors.ts';
-import type { System } from '../../../linux/system.ts';
-import { DEFAULT_SOCKET, engineSocket } from '../../../runtime/engine/engine-socket.ts';
-import { runtimeOf } from '../../../runtime/runtimes.ts';
+import type { EngineSocket } from '../../../runtime/engine/engine-socket.ts';
 import { removalCommands } from './removal-steps.ts';
 
-export interface Membership {
-  readonly clusterFile: string;
+interface StoppingHost {
   /** The last leases of a host that stays a member; undefined for any other. */
   readonly leases: LeaseSnapshot<NetworkConfig> | undefined;
+  readonly interfaces: HostInterfaces;
+  readonly socket: EngineSocket;
+  readonly bootFilters: BootFilters | null;
 }
 
 /**
@@ -25,19 +25,14 @@ export interface Membership {
  * texts for the user. A failure is only reported, because `down` may be the way to reach this host again.
  */
 export async function keepDepartureFilter(
-  { environment, root }: System,
   firewall: HostFirewall,
-  interfaces: HostInterfaces,
-  { clusterFile, leases }: Membership,
+  { leases, interfaces, socket, bootFilters }: StoppingHost,
 ): Promise<readonly string[]> {
-  const socket = engineSocket(environment, root);
-  const isService = socket.path === DEFAULT_SOCKET || socket.runtime !== undefined;
-  const bootFilter = new DeparturesBootFilter(root, runtimeOf(socket), clusterFile);
   // With the backend alloc, the routes are another program's.
   const networks = leases && leases.config.Backend.Type !== 'alloc' ? networksOf(leases.config) : [];
   const [network, ...others] = networks;
   if (leases === undefined || network === undefined) {
-    if (isService) await bootFilter.remove();
+    await bootFilters?.sync('departure', null);
     return [];
   }
   const mayHaveContainers = existsSync(socket.path) || interfaces.links.some(({ kind }) => kind === 'bridge');
@@ -51,13 +46,13 @@ export async function keepDepartureFilter(
   const packets = `containers' packets for ${networks.join(' and ')}`;
   try {
     await firewall.filterDepartures(departures);
-    if (isService && !bootFilter.exists()) await bootFilter.write(departures);
+    if (!bootFilters?.exists('departure')) await bootFilters?.sync('departure', departures);
   } catch (error) {
     return [`Cannot keep ${packets} off the default route, so stop the containers: ${messageOf(error)}`];
   }
   const tables = departureTables(departures).map(({ family }) => `${family} ${TRAFFIC_TABLE}`);
   return [
     `Kept the nftables table ${TRAFFIC_TABLE}, which keeps ${packets} off the default route until the agent starts. ` +
-      `If containers must reach other machines in that range, run ${removalCommands(tables, isService ? [bootFilter] : [])}.`,
+      `If containers must reach other machines in that range, run ${removalCommands(tables, bootFilters, ['departure'])}.`,
   ];
 }

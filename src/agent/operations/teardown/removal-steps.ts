@@ -1,12 +1,9 @@
 /** How the user removes the rules that `down` has kept for protection: with the program, or by hand once it is uninstalled. */
-import { existsSync } from 'node:fs';
-import { BootFilter, NetworksBootFilter } from '../../../dataplane/firewall/drivers/boot-filter.ts';
+
 import { removeFound } from '../../../dataplane/firewall/drivers/found-file.ts';
 import { Records } from '../../../dataplane/firewall/drivers/records.ts';
-import { NFT_TABLE } from '../../../dataplane/firewall/rules/main/ingress-filter.ts';
-import { ISOLATION_TABLE } from '../../../dataplane/firewall/rules/networks/bridge-filter.ts';
-import { EGRESS_TABLE } from '../../../dataplane/firewall/rules/restricted/egress.ts';
-import { RESTRICTION_TABLE } from '../../../dataplane/firewall/rules/restricted/restriction-tables.ts';
+import { BootFilters } from '../../../dataplane/firewall/standby/boot-filters.ts';
+import { type FilterName, STANDBY_FILTERS } from '../../../dataplane/firewall/standby/filters.ts';
 import { FAMILIES } from '../../../lib/net/ip.ts';
 import { listTables } from '../../../linux/firewall/exec.ts';
 import { FORWARDING } from '../../../linux/proc/sysctl.ts';
@@ -16,8 +13,7 @@ import { foundFile } from '../../network/resources.ts';
 
 export interface RemovalSteps {
   /** The quoted commands that remove a filter and those of its boot drop-ins that exist at the time of the call. */
-  ingressFilter(): string;
-  bridgeFilter(): string;
+  remove(filter: 'ingress' | 'bridge'): string;
   /** A sentence that tells the user when IP forwarding is turned off and its firewall rules are removed. */
   readonly forwarding: string;
   /**
@@ -33,8 +29,7 @@ export interface RemovalSteps {
  */
 export function programSteps(isTrusted: boolean): RemovalSteps {
   return {
-    ingressFilter: () => '"tsflannel down"',
-    bridgeFilter: () => (isTrusted ? '"tsflannel leave"' : '"tsflannel down"'),
+    remove: (filter) => (filter === 'bridge' && isTrusted ? '"tsflannel leave"' : '"tsflannel down"'),
     forwarding: '"tsflannel down" turns it off once their interfaces and NAT rules are gone.',
     unknownNetworks: (commands) => `Start Docker and run ${commands} again.`,
   };
@@ -42,32 +37,28 @@ export function programSteps(isTrusted: boolean): RemovalSteps {
 
 export async function manualSteps(system: System, runDir: string, runtime: Runtime): Promise<RemovalSteps> {
   const present = await listTables(system.exec);
-  const networks = new NetworksBootFilter(system.root, runtime);
-
-  function commands(names: readonly string[], dropIns: readonly { readonly path: string }[]): string {
-    const tables = present.filter((table) => names.some((name) => table.endsWith(` ${name}`)));
-    return removalCommands(tables, dropIns);
-  }
-
+  const bootFilters = new BootFilters(system.root, runtime);
   const record = (await needsRecord(system, runDir)) ? `, as does their record in ${runDir}` : '';
   return {
-    ingressFilter: () => commands([NFT_TABLE], [new BootFilter(system.root)]),
-    bridgeFilter: () =>
-      commands(
-        [ISOLATION_TABLE, RESTRICTION_TABLE, EGRESS_TABLE],
-        [networks, networks.restrictions, networks.projects],
-      ),
+    remove(filter) {
+      const filters = [filter, ...(STANDBY_FILTERS[filter].dependents ?? [])];
+      const tables = present.filter((table) =>
+        filters.some((name) => table.endsWith(` ${STANDBY_FILTERS[name].table}`)),
+      );
+      return removalCommands(tables, bootFilters, filters);
+    },
     forwarding: `Both last until the next reboot${record}.`,
     unknownNetworks: (quoted) => `If "docker network ls" shows none of tsflannel's, run ${quoted}.`,
   };
 }
 
-/** The quoted commands that delete these tables, each given with its family, and the drop-ins that exist. */
+/** The quoted commands that delete these tables, each given with its family, and the installed drop-ins of `filters`. */
 export function removalCommands(
   tables: readonly string[],
-  dropIns: readonly { readonly path: string }[],
+  bootFilters: BootFilters | null,
+  filters: readonly FilterName[],
 ): string {
-  const files = dropIns.map(({ path }) => path).filter(existsSync);
+  const files = filters.flatMap((name) => (bootFilters?.exists(name) ? bootFilters.path(name) : []));
   const parts = [
     ...(files.length > 0 ? [`rm ${files.join(' ')}`, 'systemctl daemon-reload'] : []),
     ...tables.map((table) => `nft delete table ${table}`),

@@ -1,8 +1,7 @@
-/** Applies and removes the isolation of named networks: its tables, proxy ARP, and the boot filter. */
+/** Applies and removes the isolation of named networks: its tables and proxy ARP. */
 
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
-import { systemReason } from '../../../lib/errors.ts';
 import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/firewall/nft/nft-tables.ts';
 import { combine, type Outcome } from '../../../linux/firewall/outcome.ts';
 import type { Sysctls } from '../../../linux/proc/sysctl.ts';
@@ -20,7 +19,6 @@ import { isolationTables } from '../rules/networks/isolation-tables.ts';
 import { arpTables, bridgePortTables } from '../rules/networks/link-tables.ts';
 import { findVxlanId } from '../rules/networks/tunnel-filter.ts';
 import { type Variant, variantsOf, withNetworks } from '../rules/variants.ts';
-import type { NetworksBootFilter } from './boot-filter.ts';
 import { type Failures, refusalOf } from './failures.ts';
 import { type Installed, ProtectingTable } from './protecting-table.ts';
 import { type Restricted, RestrictionDriver } from './restrictions.ts';
@@ -34,6 +32,7 @@ export interface Isolated {
   readonly obstacle: Problem | null;
   /** Why the isolation or the restrictions are not up to date, even if earlier rules still hold. */
   readonly failure: Problem | null;
+  readonly restrictions: Restricted['tables'];
 }
 
 export class Isolation {
@@ -47,15 +46,9 @@ export class Isolation {
    */
   readonly #arp: TableClaim;
   readonly #sysctls: Sysctls;
-  readonly #bootFilter: NetworksBootFilter | null;
   #problems: readonly Problem[] = [];
 
-  /** `bootFilter` is null on a host where systemd does not start Docker. */
-  constructor(
-    tables: NftTables,
-    system: Pick<System, 'sysctls' | 'broadcastArp'>,
-    bootFilter: NetworksBootFilter | null,
-  ) {
+  constructor(tables: NftTables, system: Pick<System, 'sysctls' | 'broadcastArp'>) {
     // Tables are repaired in the order of the `claim` calls, so the restrictions come first. After a flush,
     // the isolation table would open a restricted network if it returned before the restrictions.
     this.#restrictions = new RestrictionDriver(tables, system);
@@ -63,7 +56,6 @@ export class Isolation {
     this.#ports = tables.claim(ISOLATION_TABLE, ['bridge']);
     this.#arp = tables.claim(ISOLATION_TABLE, ['arp']);
     this.#sysctls = system.sysctls;
-    this.#bootFilter = bootFilter;
   }
 
   get problems(): readonly Problem[] {
@@ -104,11 +96,7 @@ export class Isolation {
       await this.#ports.set(bridgePortTables(config), []),
     ];
 
-    const needsBootFilter = links.length > 0 || config.families.some(({ named }) => named);
-    this.#problems = [
-      ...(await this.#optionalTableProblems()),
-      ...(await this.#keepBootFilter(config, needsBootFilter, restricted)),
-    ];
+    this.#problems = await this.#optionalTableProblems();
 
     const failure = error === null ? null : failures.add(effectOf(variant), error);
     const lacksOnlyFeature = typeof variant === 'object' && variant.effect !== undefined;
@@ -117,6 +105,7 @@ export class Isolation {
       bridges: isolated.map(({ bridge }) => bridge),
       obstacle: isolated.length < networks.length ? failure : restricted.failure,
       failure: restricted.failure ?? (lacksOnlyFeature ? null : failure),
+      restrictions: restricted.tables,
     };
   }
 
@@ -209,30 +198,6 @@ export class Isolation {
       ...(arp ? [problem('named-network-arp-unlimited', { reason: arp })] : []),
       ...(isUnchecked ? [problem('named-network-bridges-unchecked', { reason: ports })] : []),
     ];
-  }
-
-  async #keepBootFilter(
-    config: FirewallConfig,
-    isNeeded: boolean,
-    { tables }: Restricted,
-  ): Promise<readonly Problem[]> {
-    const { engine } = config;
-    const filter = this.#bootFilter;
-    if (filter === null) return [];
-
-    try {
-      if (tables !== null) await filter.restrictions.write(tables);
-      if (isNeeded) await filter.write(vxlanIdOf(config));
-      // Remove the filter only while Docker runs: it creates its bridges when it starts, so until then it may have
-      // networks without a bridge.
-      else if (engine !== null && engine.isStopped !== true) await filter.remove();
-      return [];
-    } catch (error) {
-      if (!(error instanceof Error && 'syscall' in error)) throw error;
-      return isNeeded
-        ? [problem('named-networks-open-at-boot', { path: filter.path, reason: systemReason(error) })]
-        : [];
-    }
   }
 }
 

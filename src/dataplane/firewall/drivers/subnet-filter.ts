@@ -1,10 +1,8 @@
 /**
- * Finds the IPv6 subnets that need the subnet filter, which closes them to external hosts, and maintains the
- * systemd drop-in that loads the filter at boot. A subnet that an agent has closed stays closed after a boot
- * without an agent, although it is then Docker that turns forwarding on.
+ * Finds the IPv6 subnets that need the subnet filter, which closes them to external hosts. A subnet that an agent has
+ * closed stays closed after a boot without an agent, although it is then Docker that turns forwarding on.
  */
 
-import type { Problem } from '../../../api/status.ts';
 import { cidrContains } from '../../../lib/net/cidr.ts';
 import type { Family } from '../../../lib/net/ip.ts';
 import { bridgesBehindPolicy } from '../inspection/docker-rules.ts';
@@ -19,18 +17,18 @@ import {
   SUBNET_FILTER_CHAIN,
   withOwnSubnets,
 } from '../rules/main/subnet-filter.ts';
-import { problemsOfWrite, type SubnetBootFilter } from './boot-filter.ts';
+import type { BootFilters } from '../standby/boot-filters.ts';
 import type { FamilyDrivers } from './family-drivers.ts';
 
 export class SubnetFilter {
   readonly #families: Readonly<Record<Family, FamilyDrivers>>;
-  readonly #bootFilter: SubnetBootFilter | null;
+  readonly #bootFilters: BootFilters | null;
   /** The subnets that were closed when this agent started. Cached because its first pass replaces the subnet filter. */
   #inherited: { readonly closed: ClosedSubnets | undefined } | null = null;
 
-  constructor(families: Readonly<Record<Family, FamilyDrivers>>, bootFilter: SubnetBootFilter | null) {
+  constructor(families: Readonly<Record<Family, FamilyDrivers>>, bootFilters: BootFilters | null) {
     this.#families = families;
-    this.#bootFilter = bootFilter;
+    this.#bootFilters = bootFilters;
   }
 
   /**
@@ -38,7 +36,10 @@ export class SubnetFilter {
    * Used when tsflannel's rules are removed, if no agent has recorded the closed subnets.
    */
   async readClosed(isOurForwarding: boolean): Promise<ClosedSubnets | undefined> {
-    return (await this.#readTable(isOurForwarding)) ?? (await this.#bootFilter?.readClosed());
+    const inKernel = await this.#readTable(isOurForwarding);
+    if (inKernel !== undefined || this.#bootFilters === null) return inKernel;
+    const statements = (await this.#bootFilters.read('subnet')).split(/[;\n]/);
+    return closedSubnetsIn(statements.map((statement) => statement.trim()));
   }
 
   /**
@@ -81,18 +82,5 @@ export class SubnetFilter {
       const bridges = ofDocker.filter(({ ip }) => cidrContains(subnet, ip)).map(({ iface }) => iface);
       return bridges.length === 0 ? [] : [{ network: closed.network, subnet, bridges }];
     });
-  }
-
-  /** Updates the drop-in, in case the host loses its agent without `down`. Resolves to the problem if that fails. */
-  async keepBootFilter(
-    { engine }: FirewallConfig,
-    closed: ClosedSubnets | undefined,
-    interfaces: HostInterfaces,
-  ): Promise<readonly Problem[]> {
-    // Keep the drop-in as it is until Docker runs. Docker creates its bridges when it starts, so until then the
-    // interfaces may not show all its networks.
-    const filter = this.#bootFilter;
-    if (filter === null || engine === null || engine.isStopped === true) return [];
-    return await problemsOfWrite(filter, filter.write(this.filtered(closed, interfaces)));
   }
 }

@@ -15,13 +15,13 @@ import type { SetReader } from '../../../dataplane/firewall/drivers/read-drops.t
 import type { NetworkEnvironment } from '../../../dataplane/firewall/rules/config.ts';
 import { isNetworkBridge } from '../../../dataplane/firewall/rules/networks/bridge-filter.ts';
 import { EGRESS_TABLE, environmentSets } from '../../../dataplane/firewall/rules/restricted/egress.ts';
+import type { BootFilters } from '../../../dataplane/firewall/standby/boot-filters.ts';
 import { unlessBug } from '../../../lib/async/supervisor.ts';
 import { Worker } from '../../../lib/async/worker.ts';
 import { HostError, messageOf } from '../../../lib/errors.ts';
 import { StateFile } from '../../../lib/files/state-file.ts';
 import type { Log } from '../../../lib/logging/log.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
-import type { Table } from '../../../linux/firewall/nft/nft-description.ts';
 import type { NftTables, TableClaim } from '../../../linux/firewall/nft/nft-tables.ts';
 import type { EngineEvent } from '../../../runtime/engine/engine-event.ts';
 import type { EngineWatcher } from '../../../runtime/engine/engine-watcher.ts';
@@ -49,7 +49,7 @@ export interface EgressKeeperOptions {
   readonly tables: Pick<NftTables, 'claim' | 'deleteElements'>;
   readonly system: SetReader;
   /** Writes the boot drop-in; null on a host where systemd does not start the runtime. */
-  readonly bootFilter: { write(tables: readonly Table[]): Promise<void> } | null;
+  readonly bootFilters: Pick<BootFilters, 'sync'> | null;
   readonly path: string;
   readonly log: Log;
 }
@@ -255,12 +255,12 @@ export class EgressKeeper {
   }
 
   async #save(): Promise<void> {
-    const { bootFilter } = this.#options;
+    const { bootFilters } = this.#options;
     const senders = this.#senders;
     if (senders === null) return;
     try {
       const forIpv6 = this.#ipv6.error === null ? ipv6Tables(senders) : [];
-      if (this.#ipv4.error === null) await bootFilter?.write([...ipv4Tables(senders), ...forIpv6]);
+      if (this.#ipv4.error === null) await bootFilters?.sync('egress', [...ipv4Tables(senders), ...forIpv6]);
     } finally {
       await this.#saveFile(senders);
     }

@@ -192,7 +192,7 @@ describe('when the lease is released', () => {
 });
 
 test('the command of a boot filter, which "systemctl status" always shows, lacks the text of its failure', () => {
-  const text = rulesetDropInText('docker.service', { comment: '#', table: 'tsflannel', ruleset: '' });
+  const text = rulesetDropInText('docker.service', { comment: '#', table: 'tsflannel', tables: [] });
   const [settings, command] = text.split('ExecStartPre=');
   expect(settings).toContain('Cannot load');
   expect(command).not.toContain('Cannot load');

@@ -8,7 +8,7 @@ import type { Family } from '../../../../lib/net/ip.ts';
 import { FORWARD } from '../../../../linux/firewall/hooks.ts';
 import { isMatchable } from '../../../../linux/firewall/interface-names.ts';
 import { baseChain, type Table } from '../../../../linux/firewall/nft/nft-description.ts';
-import { anyOf, FAMILY_WORDS, tableText } from '../../../../linux/firewall/nft/nft-text.ts';
+import { anyOf, FAMILY_WORDS } from '../../../../linux/firewall/nft/nft-text.ts';
 
 /** The name of our main nftables table. It holds the agent's rules, and after `down` only the ingress filter. */
 export const NFT_TABLE = 'tsflannel';
@@ -32,9 +32,8 @@ export function ingressFilterTables(family: Family, openBridges: readonly string
   return rules.length === 0 ? [] : [{ family: FAMILY_WORDS[family].ip, sets: [], chains }];
 }
 
-/** The main table with only the ingress filter, as input for nft, which loads it at boot. */
-export function ingressFilterRuleset(family: Family, openBridges: readonly string[]): string {
-  return ingressFilterTables(family, openBridges)
-    .map((table) => tableText(NFT_TABLE, table))
-    .join('');
+/** The bridges that the text of an ingress filter protects. */
+export function openBridgesIn(rules: string): readonly string[] {
+  const [, names = ''] = /\boifname (.*?) iifname /.exec(rules) ?? [];
+  return [...names.matchAll(/"([^"]+)"/g)].map(([, name = '']) => name.replace(/\\\*$/, '*'));
 }

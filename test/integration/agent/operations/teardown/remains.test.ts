@@ -5,9 +5,9 @@ import { basename, join } from 'node:path';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { TeardownOptions } from '../../../../../src/agent/control/local-api.ts';
 import { teardown } from '../../../../../src/agent/operations/teardown/down.ts';
-import { BootFilter, NetworksBootFilter } from '../../../../../src/dataplane/firewall/drivers/boot-filter.ts';
 import type { FirewallRemains } from '../../../../../src/dataplane/firewall/firewall.ts';
 import { HostFirewall } from '../../../../../src/dataplane/firewall/host-firewall.ts';
+import { BootFilters } from '../../../../../src/dataplane/firewall/standby/boot-filters.ts';
 import { createLog } from '../../../../../src/lib/logging/log.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
@@ -88,41 +88,41 @@ test('a saved ruleset is named, also when the kernel has no rules left', async (
 });
 
 describe.each([
-  ['ingress filter', (root: string) => new BootFilter(root), { openBridges: ['tsfl0'] }],
-  ['bridge filter', (root: string) => new NetworksBootFilter(root), { hasBridgeFilter: true }],
-] as const)('the drop-in for the %s', (_, filterIn, remains) => {
+  ['ingress', { openBridges: ['tsfl0'] }],
+  ['bridge', { hasBridgeFilter: true }],
+] as const)('the drop-in for the %s filter', (name, remains) => {
   test('is written while the filter stays, and removed once Docker runs without needing it', async () => {
     const host = await hostWith(DOCKER_SOCKET);
-    const filter = filterIn(host.system.root);
+    const path = new BootFilters(host.system.root).path(name);
     expect(await downWith(host, {})).toEqual([]);
     await downWith(host, remains);
-    expect(await downWith(host, {})).toEqual(saying(`Kept ${filter.path}: Docker has not started`));
-    expect(filter.exists()).toBe(true);
+    expect(await downWith(host, {})).toEqual(saying(`Kept ${path}: Docker has not started`));
+    expect(existsSync(path)).toBe(true);
     host.system.kernel.addInterface('docker0', 'bridge', toIp('172.17.0.1'), 16);
     expect(await downWith(host, {})).toEqual([]);
-    expect(filter.exists()).toBe(false);
+    expect(existsSync(path)).toBe(false);
   });
 
   test('is neither written nor removed for an engine that docker.service does not start', async () => {
     const host = await hostWith(OTHER_SOCKET, 'docker0');
-    const filter = filterIn(host.system.root);
+    const path = new BootFilters(host.system.root).path(name);
     await downWith(host, remains);
-    expect(filter.exists()).toBe(false);
-    host.system.writeFile(filter.path.slice(host.system.root.length), '');
+    expect(existsSync(path)).toBe(false);
+    host.system.writeFile(path.slice(host.system.root.length), '');
     await downWith(host, {});
-    expect(filter.exists()).toBe(true);
+    expect(existsSync(path)).toBe(true);
   });
 });
 
 test("Podman's named networks stay closed although their bridges exist only with containers", async () => {
   const host = await hostWith(PODMAN_SOCKET);
-  const filter = new NetworksBootFilter(host.system.root, PODMAN);
+  const path = new BootFilters(host.system.root, PODMAN).path('bridge');
   using bridges = vi.spyOn(PODMAN, 'transientBridges').mockResolvedValue(['podman0', 'tsfl-0123456789']);
   expect(await down(host)).toEqual(saying('"podman network rm"'));
-  expect(filter.exists()).toBe(true);
+  expect(existsSync(path)).toBe(true);
   bridges.mockResolvedValue(['podman0']);
   expect(await down(host)).toEqual([]);
-  expect(filter.exists()).toBe(false);
+  expect(existsSync(path)).toBe(false);
 });
 
 test('what down says and leaves for each runtime is that of remains.txt', async () => {

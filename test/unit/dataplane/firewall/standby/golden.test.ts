@@ -2,12 +2,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import {
-  BootFilter,
-  DeparturesBootFilter,
-  NetworksBootFilter,
-  SubnetBootFilter,
-} from '../../../../../src/dataplane/firewall/drivers/boot-filter.ts';
+import { BootFilters } from '../../../../../src/dataplane/firewall/standby/boot-filters.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import type { Table } from '../../../../../src/linux/firewall/nft/nft-description.ts';
 import { PODMAN } from '../../../../../src/runtime/podman.ts';
@@ -29,15 +24,13 @@ const DEPARTURES = {
 
 test.each([DOCKER, PODMAN])('the drop-ins of $bootUnit are those of the golden file', async (runtime) => {
   const { root } = new FileTree({ 'usr/lib/systemd/system/docker.service': '[Service]\n' });
-  if (runtime === DOCKER) {
-    await new BootFilter(root).write(['tsfl0', 'docker0']);
-    await new SubnetBootFilter(root).write([SUBNET]);
-  }
-  const networks = new NetworksBootFilter(root, runtime);
-  await networks.write({ port: 8472, vni: 1 });
-  await networks.restrictions.write([RESTRICTING]);
-  await networks.projects.write([RESTRICTING]);
-  await new DeparturesBootFilter(root, runtime, '/var/lib/tsflannel/cluster.json').write(DEPARTURES);
+  const filters = new BootFilters(root, runtime);
+  await filters.sync('ingress', ['tsfl0', 'docker0']);
+  await filters.sync('subnet', [SUBNET]);
+  await filters.sync('bridge', { vxlan: { port: 8472, vni: 1 } });
+  await filters.sync('restrictions', [RESTRICTING]);
+  await filters.sync('egress', [RESTRICTING]);
+  await filters.sync('departure', DEPARTURES);
 
   const units = join(root, 'etc/systemd/system');
   expect(readdirSync(units)).toEqual([`${runtime.bootUnit}.d`]);

@@ -8,7 +8,6 @@ import type { Restrictions } from '../../../../../src/config/restrictions.ts';
 import { EGRESS_TABLE } from '../../../../../src/dataplane/firewall/rules/restricted/egress.ts';
 import { HostError } from '../../../../../src/lib/errors.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
-import type { Table } from '../../../../../src/linux/firewall/nft/nft-description.ts';
 import { NftTables } from '../../../../../src/linux/firewall/nft/nft-tables.ts';
 import { COMPOSE_PROJECT } from '../../../../../src/runtime/containers/containers.ts';
 import type { EngineNetwork, EngineState } from '../../../../../src/runtime/engine/engine.ts';
@@ -56,18 +55,18 @@ function start(nftables = new FakeNftables(), path = join(temporaryDirectory(), 
   const app = container('app', TO_NAS.from, { network: BLOG.id, labels: composeLabels('blog', 'app') });
   const engine = { state: null as EngineState | null, client: Object({ get: inspect }), containers: [app] };
   let snapshot = view(restrictedCluster(CONFINED).log.state, node(1));
-  const bootFilter = { write: vi.fn<(tables: readonly Table[]) => Promise<void>>(async () => undefined) };
+  const bootFilters = { sync: vi.fn<(name: string, facts: unknown) => Promise<void>>(async () => undefined) };
   const system = { readExpiringElements: vi.fn(nftables.readExpiringElements.bind(nftables)) };
   const { log, events } = recordingLog();
   const keeper = new EgressKeeper({
-    ...{ engine, system, bootFilter, path, log },
+    ...{ engine, system, bootFilters, path, log },
     snapshot: () => snapshot,
     readEnvironment: async () => ({ nearby: [toCidr('203.0.113.0/24')], resolvers: [], hostAddresses: [] }),
     tables: new NftTables(async (argv, input) => nftables.run(argv, input), nftables),
   });
   onTestFinished(() => keeper.close());
   return {
-    ...{ keeper, nftables, path, bootFilter, system, inspect },
+    ...{ keeper, nftables, path, bootFilters, system, inspect },
     logged: () => events.map(({ event }) => event),
     closed: (family: 'ip' | 'ip6' = 'ip') =>
       nftables
@@ -95,12 +94,12 @@ async function leftBy(networks: readonly EngineNetwork[]): Promise<Parameters<ty
 
 describe('rules', () => {
   test('close the bridges of listed projects in both families, now and at the next boot', async () => {
-    const { follow, closed, nftables, bootFilter, keeper } = start();
+    const { follow, closed, nftables, bootFilters, keeper } = start();
     await follow(dockerWith([BLOG, UNLISTED]));
     expect([closed(), closed('ip6'), keeper.problems]).toEqual([[BLOG.device], [BLOG.device], []]);
     expect(nftables.text(EGRESS_TABLE)).toContain('203.0.113.0/24');
     expect(nftables.text(EGRESS_TABLE)).toContain(`goto tsf-from-tsfl-${SHOP}`);
-    await becomes('the boot filter', () => bootFilter.write.mock.lastCall?.[0], [
+    await becomes('the boot filter', () => bootFilters.sync.mock.lastCall?.[1], [
       { family: 'ip' },
       { family: 'ip6' },
     ]);
@@ -114,7 +113,7 @@ describe('rules', () => {
   });
 
   test("follow Docker's networks without a flush, and go with the limit, as the file does", async () => {
-    const { follow, closed, nftables, path, bootFilter } = start();
+    const { follow, closed, nftables, path, bootFilters } = start();
     await follow(dockerWith([BLOG]));
     void follow(dockerWith([WIKI]));
     await becomes('the closed bridges', closed, [WIKI.device]);
@@ -122,7 +121,7 @@ describe('rules', () => {
     await follow(dockerWith([WIKI]), { policy: 'enforce' });
     expect(nftables.tables()).toEqual([]);
     await becomes('whether the file exists', () => existsSync(path), false);
-    expect(bootFilter.write).toHaveBeenLastCalledWith([]);
+    expect(bootFilters.sync).toHaveBeenLastCalledWith('egress', []);
   });
 
   test('stay while Docker is stopped, or cannot describe a network', async () => {
@@ -231,13 +230,13 @@ describe('failures', () => {
     ['ip6', 'ip', [[{ family: 'ip' }]]],
     ['ip', 'ip6', []],
   ] as const)('if the %s table is refused, the %s table still loads', async (refused, loaded, saved) => {
-    const { follow, closed, nftables, keeper, bootFilter } = start();
+    const { follow, closed, nftables, keeper, bootFilters } = start();
     nftables.refuses = new RegExp(`^table ${refused} `);
     await follow(dockerWith([BLOG]));
     expect(closed(loaded)).toEqual([BLOG.device]);
     expect([keeper.failureOn(SHOP)?.code, keeper.failureOn('another')]).toEqual(['egress-not-applied', null]);
     await keeper.close();
-    expect(bootFilter.write.mock.lastCall ?? []).toMatchObject(saved);
+    expect(bootFilters.sync.mock.lastCall?.slice(1) ?? []).toMatchObject(saved);
   });
 
   test('with Podman, the listed projects that have a network here are named as open', async () => {
@@ -253,9 +252,9 @@ describe('failures', () => {
   test.each(['boot filter', 'file'])(
     'a %s that cannot be written is a warning, and the rules hold',
     async (what) => {
-      const { follow, closed, keeper, bootFilter, path, logged } = start();
+      const { follow, closed, keeper, bootFilters, path, logged } = start();
       if (what === 'file') mkdirSync(path);
-      else bootFilter.write.mockRejectedValue(new Error('read-only'));
+      else bootFilters.sync.mockRejectedValue(new Error('read-only'));
       await follow(dockerWith([BLOG]));
       await becomes('the problems', () => keeper.problems, [{ code: 'egress-not-saved' }]);
       expect([closed(), logged().at(0), existsSync(path)]).toEqual([[BLOG.device], 'egress-not-saved', true]);
