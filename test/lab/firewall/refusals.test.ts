@@ -135,6 +135,16 @@ test.each([...TABLES, ...RULES])(
   },
 );
 
+test('a kernel that refuses two optional parts gets both tables with all their other parts', async () => {
+  refused = /log group|maxseg/;
+  await firewall.apply(ENCRYPTED);
+  expect([await missing(), closedNetworks()]).toEqual([[], []]);
+  expect(reported()).toContainEqual(expect.stringMatching(/MSS clamping.*agent probes/));
+  const main = await runTool(host, 'nft list table ip tsflannel');
+  expect(main).toContain('@tsf-allowed-sources');
+  expect(main).toContain('ip dscp set');
+});
+
 test('each table is refused by some test', () => {
   // The agent writes these; see test/lab/scenarios/refused-rules.long.test.ts, test/docker/services.test.ts and test/unit/dataplane/endpoints/handovers.test.ts.
   const elsewhere = [
