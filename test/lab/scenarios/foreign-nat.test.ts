@@ -3,7 +3,7 @@
  * address, b translates its packets to its public address, and the cluster uses the second address of c.
  */
 import { describe, expect, test } from 'vitest';
-import { until } from '../../support/eventually.ts';
+import { becomes, until } from '../../support/eventually.ts';
 import { Agent } from '../../support/lab/agent.ts';
 import {
   addIpv6,
@@ -116,11 +116,19 @@ function firstPacketArrives(from: Namespace, destination: string): Promise<boole
   return arrives({ from, to: box('d'), destination }, true);
 }
 
-async function forgetTunnelFlows(host: Host): Promise<void> {
+/** Runs a script on a host, with the functions that read and delete conntrack entries. Resolves to what it prints. */
+async function withConntrack(host: Host, script: string): Promise<string> {
   const module = new URL('../../../dist/src/linux/netlink/conntrack/conntrack-table.js', import.meta.url);
-  const script = `const { deleteConntrackEntries } = await import('${module}');
-    await deleteConntrackEntries(({ original }) => original.dstPort === 8472, new AbortController().signal);`;
-  await host.run([process.execPath, '--input-type=module', '--eval', script]);
+  const preamble = `const { deleteConntrackEntries, scanConntrack } = await import('${module}');
+    const { signal } = new AbortController();`;
+  return (await host.run([process.execPath, '--input-type=module', '--eval', preamble + script])).trim();
+}
+
+async function forgetFlowsTo(host: Host, port: number): Promise<void> {
+  await withConntrack(
+    host,
+    `await deleteConntrackEntries(({ original }) => original.dstPort === ${port}, signal);`,
+  );
 }
 
 describe.each(['a', 'c'])('the tunnel of host %s', (name) => {
@@ -188,9 +196,30 @@ test('a busy flow that was translated before the agent started recovers', async 
   await hosts.c.run(['nft', 'flush chain ip tsflannel tsf-tunnel-nat']);
   await using _ = await withRules('c', { sourceNat: 'udp dport 8472 masquerade' });
   // Without this, the flow could share its source port, and so its entry, with an earlier flow.
-  await forgetTunnelFlows(hosts.c);
+  await forgetFlowsTo(hosts.c, 8472);
   using echo = await Echo.open(box('c'), box('d'), box('d').address, { protocol: 'udp' });
   expect(await echo.echoes()).toBe(false);
   await agent('c').agent();
   await until('the flow passes', () => echo.echoes());
+});
+
+test('agent probes that were masqueraded while the main table was missing get their source back', async () => {
+  const [from, to] = [agent('c').tunnelAddress, agent('a').tunnelAddress];
+  const printSource = `await scanConntrack(({ original, reply }) => {
+    if (original.src === '${from}' && original.dst === '${to}' && original.dstPort === 9) process.stdout.write(reply.dst);
+  }, Infinity, signal);`;
+  await routeHas(hosts.c, agent('a').subnet, 'dev eth0');
+  await agent('c').stop();
+  await hosts.c.run(['nft', 'delete table ip tsflannel']);
+  await using _ = await withRules('c', {
+    sourceNat: `ip saddr ${agent('c').subnet} oifname != docker0 masquerade`,
+  });
+  await forgetFlowsTo(hosts.c, 9);
+  const sendProbe = `const socket = (await import('node:dgram')).createSocket('udp4');
+    socket.bind(61000, '${from}', () => socket.send('', 9, '${to}', () => socket.close()));`;
+  await withConntrack(hosts.c, sendProbe);
+  expect(await withConntrack(hosts.c, printSource)).toBe(hosts.c.address);
+
+  await agent('c').agent();
+  await becomes('the source of the probes', () => withConntrack(hosts.c, printSource), from);
 });

@@ -17,6 +17,7 @@ import {
   isTranslated,
   type Tuple,
 } from '../../../linux/netlink/conntrack/conntrack.ts';
+import { AGENT_PROBES } from '../../../linux/probes/probe-routing.ts';
 import type { System } from '../../../linux/system.ts';
 import { isFromClient, type SocketsByAddress } from '../mid-stream/client-evidence.ts';
 import type { LocalSockets } from '../mid-stream/local-sockets.ts';
@@ -93,7 +94,7 @@ export function isUnchecked(
   sockets: SocketsByAddress,
 ): boolean {
   const { protocol, src, dst } = entry.original;
-  if (isTranslatedTunnel(entry, rechecks)) return true;
+  if (isTranslatedTunnel(entry, rechecks) || isTranslatedProbe(entry, rechecks)) return true;
 
   // Keep an entry with NAT: the rules have already seen it, and deleting it would lose the translation.
   if (protocol !== IP_PROTOCOL.tcp || isTranslated(entry)) return false;
@@ -115,6 +116,17 @@ function isTranslatedTunnel({ original, status }: ConntrackEntry, rechecks: read
   if (original.protocol !== IP_PROTOCOL.udp) return false;
   if ((status & CT_STATUS.srcNat) === 0 || (status & CT_STATUS.seenReply) !== 0) return false;
   return rechecks.some((recheck) => recheck.kind === 'tunnel' && recheck.port === original.dstPort);
+}
+
+/** Whether the entry is of pings or agent probes with source NAT. Each is a request of its own, so no connection ends. */
+function isTranslatedProbe({ original, status }: ConntrackEntry, rechecks: readonly Recheck[]): boolean {
+  if ((status & CT_STATUS.srcNat) === 0) return false;
+  const { protocol, src, srcPort, dst } = original;
+  const isPing = protocol === IP_PROTOCOL.icmp || protocol === IP_PROTOCOL.icmpv6;
+  if (!isPing && !(protocol === IP_PROTOCOL.udp && srcPort === AGENT_PROBES.sourcePort)) return false;
+  return rechecks.some(
+    (recheck) => recheck.kind === 'probe' && recheck.from === src && cidrContains(recheck.to, dst),
+  );
 }
 
 function isProtectedMidStream(

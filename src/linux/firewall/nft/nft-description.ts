@@ -70,7 +70,9 @@ export type Recheck =
   /** All TCP connections from the address `from` to the range `to`, unless the destination is in `except`. */
   | { readonly kind: 'forbidden'; readonly from: Ip; readonly to: Cidr; readonly except: Cidr }
   /** The VXLAN flows to this port whose source was translated. */
-  | { readonly kind: 'tunnel'; readonly port: number };
+  | { readonly kind: 'tunnel'; readonly port: number }
+  /** The pings and agent probes from the address `from` to the range `to` whose source was translated. */
+  | { readonly kind: 'probe'; readonly from: Ip; readonly to: Cidr };
 
 export interface NamedSet {
   readonly name: ObjectName;

@@ -4,13 +4,18 @@ import { isUnchecked, Rechecker } from '../../../../src/dataplane/firewall/drive
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { Recheck, Table } from '../../../../src/linux/firewall/nft/nft-description.ts';
-import { type ConntrackEntry, CT_STATUS } from '../../../../src/linux/netlink/conntrack/conntrack.ts';
+import {
+  type ConntrackEntry,
+  CT_STATUS,
+  IP_PROTOCOL,
+} from '../../../../src/linux/netlink/conntrack/conntrack.ts';
 import { flow } from '../../../support/samples/conntrack.ts';
 
 const RANGE = toCidr('10.6.0.0/16');
 const RECHECKS: readonly Recheck[] = [
   { kind: 'mid-stream', range: RANGE },
   { kind: 'tunnel', port: 8472 },
+  { kind: 'probe', from: toIp('10.6.1.0'), to: RANGE },
   { kind: 'forbidden', from: toIp('10.6.1.1'), to: RANGE, except: toCidr('10.6.1.0/24') },
 ];
 const TABLE: Table = { family: 'ip', sets: [], chains: [], rechecks: RECHECKS };
@@ -19,6 +24,11 @@ const masqueraded = (entry: ConntrackEntry): ConntrackEntry => ({
   ...entry,
   status: entry.status | CT_STATUS.srcNat,
 });
+/** The entry of this host's agent probes to a peer, with some fields of its original tuple changed. */
+function probes(changes: Partial<ConntrackEntry['original']> = {}): ConntrackEntry {
+  const entry = flow('udp', '10.6.2.0:9', { from: '10.6.1.0', hasReply: false });
+  return { ...entry, original: { ...entry.original, srcPort: 61_000, ...changes } };
+}
 
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());
@@ -83,6 +93,19 @@ test.each([
   {
     kind: 'a masqueraded DNS query',
     entry: masqueraded(flow('udp', '192.0.2.9:53', { hasReply: false })),
+    fate: 'kept',
+  },
+  { kind: 'masqueraded agent probes', entry: masqueraded(probes()), fate: 'deleted' },
+  { kind: 'masqueraded pings', entry: masqueraded(probes({ protocol: IP_PROTOCOL.icmp })), fate: 'deleted' },
+  { kind: 'agent probes without NAT', entry: probes(), fate: 'kept' },
+  {
+    kind: "a program's masqueraded flow from the base address",
+    entry: masqueraded(probes({ srcPort: 40_000 })),
+    fate: 'kept',
+  },
+  {
+    kind: "a container's masqueraded flow from the probes' port",
+    entry: masqueraded(probes({ src: toIp('10.6.1.2') })),
     fate: 'kept',
   },
 ])('the entry of $kind is $fate', ({ entry, fate }) => {
