@@ -166,7 +166,7 @@ export function ipv6Tables({ networks, bridges, environment }: EgressPlan): read
     // Drop DNS queries to other external resolvers here. Otherwise the agent would pass them on as the host, bypassing
     // the limit.
     baseChain('tsf-queries', PREROUTING.queryRecord, [
-      `${IS_QUERY} iifname @tsf-closed ip6 daddr != @tsf-resolvers fib daddr . iif oif missing drop`,
+      `${IS_QUERY} iifname @tsf-closed ip6 daddr != @tsf-resolvers fib daddr . iif oif 0 drop`,
     ]),
     baseChain('tsf-input', INPUT.ipv6Limit, [
       'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept',

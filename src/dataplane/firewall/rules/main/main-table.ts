@@ -217,7 +217,7 @@ function forgedSources({ family, ip, uplinks }: Context): readonly string[] {
     // With encryption, only this host's own subnets may reach the reverse path check below. Otherwise another program's
     // route to a peer's subnet would let unencrypted packets in on that route's interface.
     ...(family.clearTextPeers ? [`${isNotOwn.join(' ')} drop`] : []),
-    'fib saddr . iif oif missing drop',
+    'fib saddr . iif oif 0 drop',
   ];
 }
 
@@ -232,7 +232,7 @@ function forgedAllowedSources(context: Context): readonly string[] {
   return forAllowedSources(
     context,
     networkParts(context),
-    `${external} iifname != ${unchecked} fib saddr . iif oif missing drop`,
+    `${external} iifname != ${unchecked} fib saddr . iif oif 0 drop`,
   );
 }
 

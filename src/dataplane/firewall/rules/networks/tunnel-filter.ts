@@ -30,10 +30,10 @@ export function findVxlanId(rules: string): VxlanId | null {
 export function inboundVxlanChain(uplinks: readonly string[]): Chain {
   return regularChain('tsf-vxlan', [
     `iifname ${anyOf(uplinks)} return`,
-    'meta iifkind "bridge" fib saddr . iif oif missing drop',
+    'meta iifkind "bridge" fib saddr . iif oif 0 drop',
     // Exempt members, which may be virtual machines on this host, and packets that stay on their bridge, as those of
     // a nested cluster do.
-    'meta iifkind "bridge" ip saddr != @tsf-members fib daddr . iif oif missing drop',
+    'meta iifkind "bridge" ip saddr != @tsf-members fib daddr . iif oif 0 drop',
   ]);
 }
 

@@ -20,7 +20,7 @@ describe('the nftables table', () => {
     const config = { ...firewallConfig(), iface: 'lo', uplinks: ['up0', 'up1'], peers: [] };
     const family = firewallFamily({ allowedSources: [toCidr('192.168.7.0/24')] });
     const [, unchecked] =
-      /iifname != (.*) fib saddr . iif oif missing drop/.exec(nftRuleset(config, family, PLAIN)) ?? [];
+      /iifname != (.*) fib saddr . iif oif 0 drop/.exec(nftRuleset(config, family, PLAIN)) ?? [];
     expect(unchecked).toContain('"lo"');
     expect(unchecked).not.toMatch(/up[01]/);
   });
@@ -49,7 +49,7 @@ describe('the nftables table', () => {
       		ip saddr != 10.5.0.0/16 accept
       		ether saddr . ip saddr @tsf-also-shared-sources iifname != "tsfl-*" jump tsf-local-bridges
       		iifname "eth0" drop
-      		fib saddr . iif oif missing drop
+      		fib saddr . iif oif 0 drop
       	}
 
       	chain tsf-local-bridges {
@@ -199,7 +199,7 @@ describe('dual-stack firewall rules', () => {
       		iifname . ip saddr & 255.255.255.0 @tsf-sources-of-any-mac-24 accept
       		ether saddr . ip saddr @tsf-also-shared-sources iifname != "tsfl-*" jump tsf-local-bridges
       		iifname { "eth0", "flannel.1", "wg0" } drop
-      		fib saddr . iif oif missing drop
+      		fib saddr . iif oif 0 drop
       	}
 
       	chain tsf-marks {
@@ -330,7 +330,7 @@ describe('dual-stack firewall rules', () => {
       		icmpv6 type { nd-router-solicit, nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert } accept
       		ether saddr . ip6 saddr @tsf-also-shared-sources iifname != "tsfl-*" jump tsf-local-bridges
       		iifname { "eth0", "flannel-v6.1" } drop
-      		fib saddr . iif oif missing drop
+      		fib saddr . iif oif 0 drop
       	}
 
       	chain tsf-marks {
