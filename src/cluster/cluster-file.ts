@@ -91,8 +91,6 @@ const rollback = openObject({
   /** The name or address of the host that has detected the rollback. */
   witness: string,
   endpoint,
-  /** Whether this host was the only voter. It is not read, but 1.3.0 rejects a file without it. */
-  isOnlyVoter: optional(boolean),
   contacts: optional(list(contact, KNOWN_MEMBERS_MAX)),
   /** The voters that this host had itself found to be rolled back. */
   unfit: optional(list(nodeId, KNOWN_MEMBERS_MAX)),

@@ -74,7 +74,7 @@ export function includesPort({ first, last }: PortRange, port: number | null): b
 }
 
 /** Whether a valid entry of any list has a port range. */
-export function hasPortRange(entry: string): boolean {
+function hasPortRange(entry: string): boolean {
   return /:\d+-/.test(entry);
 }
 
@@ -253,15 +253,13 @@ export function missingException({ policy }: Restrictions, { project, to, port }
   return owner === undefined ? target : `${owner}=${target}`;
 }
 
-/** The name, for messages, of the first restriction that needs `PROJECTS_LEVEL`; null if none does. */
-export function newerRestriction(restrictions: Restrictions): string | null {
-  const { egress, egressProjects, allowFrom = [], allowTo = [] } = restrictions;
-  if (egress === 'audit') return '"--egress audit"';
-  if (egressProjects !== undefined) return '"--egress-projects"';
-  if (exceptedProjects(restrictions).length > 0) return 'An exception for one project';
-  return [...allowFrom, ...allowTo].some(hasPortRange) ? 'A port range' : null;
-}
-
+/** The lowest feature level at which all hosts understand the restrictions. */
 export function restrictionLevel(restrictions: Restrictions): number {
-  return newerRestriction(restrictions) === null ? 9 : PROJECTS_LEVEL;
+  const { egress, egressProjects, allowFrom = [], allowTo = [] } = restrictions;
+  const isNewer =
+    egress === 'audit' ||
+    egressProjects !== undefined ||
+    exceptedProjects(restrictions).length > 0 ||
+    [...allowFrom, ...allowTo].some(hasPortRange);
+  return isNewer ? PROJECTS_LEVEL : 9;
 }

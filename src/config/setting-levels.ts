@@ -27,11 +27,9 @@ export const SETTING_LEVELS: Readonly<Record<Setting, number>> = {
 /** All settings, such as `FastPath` and `Backend.MTU`. */
 export const SETTINGS: readonly string[] = Object.keys(SETTING_LEVELS);
 
-/** The setting of a configuration that needs the highest feature level, and that level. */
-export function newestSetting(config: NetworkConfig): { readonly key: string; readonly level: number } {
+/** The lowest feature level at which all hosts understand a configuration. */
+export function levelFor(config: NetworkConfig): number {
   const settings = flatSettings(config);
-  return Object.entries(SETTING_LEVELS)
-    .filter(([key]) => key in config || settings.has(key))
-    .map(([key, level]) => ({ key, level }))
-    .reduce((newest, setting) => (setting.level > newest.level ? setting : newest));
+  const used = Object.entries(SETTING_LEVELS).filter(([key]) => key in config || settings.has(key));
+  return Math.max(...used.map(([, level]) => level));
 }

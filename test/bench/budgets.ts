@@ -86,12 +86,10 @@ const PREFER_LOCAL_MIN = 1.2;
 /** The most that an open web UI may add to an agent, in percent of a core. */
 const WEB_UI_MAX = 2;
 
-/** The longest time and downtime of a move, relative to 1.3.0, and the most memory of the command. */
-const MOVE_TIME_MAX = 1.5;
-const MOVE_DOWNTIME_MAX = 0.2;
+/** The most memory that the command may use for a move. */
 const MOVE_MEMORY_MB_MAX = 200;
 
-/** The most that a start or an idle agent may cost, relative to the last release. */
+/** The most that a start, a move or an idle agent may cost, relative to the last release. */
 const GROWTH_MAX = 1.1;
 
 /** The table in Markdown, with a row for each figure that was measured. */
@@ -143,16 +141,16 @@ function rows({
 function moveRows({ what, hasBudget, now, released }: MoveRow): readonly Row[] {
   const times: readonly Row[] = [
     [
-      `a move of ${what}: downtime against 1.3.0`,
+      `a move of ${what}: downtime against the release`,
       ratio(now.downtimeMs, released.downtimeMs),
       'at most',
-      MOVE_DOWNTIME_MAX,
+      GROWTH_MAX,
     ],
     [
-      `a move of ${what}: whole time against 1.3.0`,
+      `a move of ${what}: whole time against the release`,
       ratio(now.totalMs, released.totalMs),
       'at most',
-      MOVE_TIME_MAX,
+      GROWTH_MAX,
     ],
   ];
   return [

@@ -1,5 +1,5 @@
 /**
- * Compares `spread --data-from` with that of 1.3.0, which stops a service for the whole copy. The data is on a disk, the
+ * Compares `spread --data-from` with that of the oldest supported release. The data is on a disk, the
  * link has 1 Gbit/s, and each content moves once with each program: from Docker 28 to 20.10, and back.
  */
 import { readFileSync } from 'node:fs';
@@ -17,6 +17,7 @@ import { box, SpreadProject } from '../support/docker/spread-project.ts';
 import { allowSsh } from '../support/docker/ssh-logins.ts';
 import { Lab } from '../support/lab/lab.ts';
 import { unpackReleasedBuild } from '../support/releases/build.ts';
+import { OLDEST_SUPPORTED } from '../support/releases/releases.ts';
 import { round } from './statistics.ts';
 import { markdownTable } from './table.ts';
 
@@ -88,7 +89,7 @@ export async function measureMoves(
   { short }: { readonly short?: boolean | undefined },
   progress: (text: string) => void,
 ): Promise<readonly MoveRow[]> {
-  await using released = await unpackReleasedBuild('1.3.0');
+  await using released = await unpackReleasedBuild(OLDEST_SUPPORTED);
   await using lab = await Lab.createPlain();
   const host = await composeHosts(lab, ENGINES.at(-1), ROUTER, true);
   await allowSsh(host);
@@ -153,12 +154,12 @@ export function movesTable(rows: readonly MoveRow[]): string {
     [
       'a move of',
       'downtime, s',
-      'with 1.3.0',
+      `with ${OLDEST_SUPPORTED}`,
       'whole move, s',
-      'with 1.3.0',
+      `with ${OLDEST_SUPPORTED}`,
       'memory, MB',
       'load',
-      'with 1.3.0',
+      `with ${OLDEST_SUPPORTED}`,
     ],
     rows.map(({ what, now, released }) => [
       what,

@@ -1,12 +1,14 @@
 /**
- * Compares the CPU time of everyday operations with that of another build, by default 1.3.0. Each build has two hosts with
- * real Docker. Both are measured at the same time, half a turn apart, so that they meet the same load.
+ * Compares the CPU time of everyday operations with that of another build, by default the oldest supported release.
+ * Each build has two hosts with real Docker. Both are measured at the same time, half a turn apart, so that they meet
+ * the same load.
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { SERVICE_LABEL } from '../../src/config/domain.ts';
 import { executable } from '../support/lab/agent.ts';
 import { Lab } from '../support/lab/lab.ts';
 import { unpackReleasedBuild } from '../support/releases/build.ts';
+import { OLDEST_SUPPORTED } from '../support/releases/releases.ts';
 import { usageSoFar } from './agent-usage.ts';
 import { PATIENT } from './agents.ts';
 import { commandCpuMs } from './cpu-time.ts';
@@ -45,7 +47,7 @@ export async function measureOperations(
   { short, containers = '3,200', against }: OperationsOptions,
   progress: (text: string) => void,
 ): Promise<readonly Comparison[]> {
-  await using released = await unpackReleasedBuild('1.3.0');
+  await using released = await unpackReleasedBuild(OLDEST_SUPPORTED);
   await using lab = await Lab.createPlain();
   const pairs = [
     await startShopPair(lab, 't', executable()),

@@ -38,11 +38,6 @@ const PAST_THE_GATEWAY = ['host-b', 'host-c'].map(
 );
 
 const HOSTS = ['host-a', 'host-b', 'host-c'];
-const FROM_PRIVATE_BRIDGES = HOSTS.flatMap((from) =>
-  HOSTS.filter((to) => to !== from).flatMap((to) =>
-    ['published', 'unpublished'].map((port) => `db on ${from} -> web on ${to}, ${port} port (IPv4)`),
-  ),
-);
 
 test('host.md lists the interfaces whose addresses may change', () => {
   for (const name of Object.keys(ON_MEMBER))
@@ -106,8 +101,7 @@ describe.each([THIS_BUILD, OLDEST_SUPPORTED])('hosts that begin with %s', { time
     return eventually('the containers on docker0 reach each other', read, SETTLE_MS);
   }
 
-  /** With 1.3.0, the private bridges reach the other hosts' containers, which the upgrade has to end. */
-  async function expectHealthyMembers(release = THIS_BUILD): Promise<void> {
+  async function expectHealthyMembers(): Promise<void> {
     await onEach(({ root }) => becomes(`the problems of ${root.host.name}`, () => statusProblems(root), []));
 
     const { interfaces, connections } = await connectedRecord();
@@ -116,7 +110,7 @@ describe.each([THIS_BUILD, OLDEST_SUPPORTED])('hosts that begin with %s', { time
       interfaces: difference(baseline.interfaces, interfaces).filter((line) => !isListed(line)),
       opened: unexplained(connections, baseline.connections, OPENED),
       closed: unexplained(baseline.connections, connections, CLOSED),
-    }).toEqual({ interfaces: [], opened: release === '1.3.0' ? FROM_PRIVATE_BRIDGES : [], closed: [] });
+    }).toEqual({ interfaces: [], opened: [], closed: [] });
   }
 
   test('the hosts boot with their profiles, rules and containers', async () => {
@@ -153,7 +147,7 @@ describe.each([THIS_BUILD, OLDEST_SUPPORTED])('hosts that begin with %s', { time
     await onEach(({ root }) => type(root, dropInLine()));
     await onEach(serversRun);
 
-    await expectHealthyMembers(first);
+    await expectHealthyMembers();
   });
 
   test("the administrator saves the rules again, with tsflannel's", async () => {
@@ -161,7 +155,7 @@ describe.each([THIS_BUILD, OLDEST_SUPPORTED])('hosts that begin with %s', { time
   });
 
   if (first !== THIS_BUILD)
-    test('the upgrade interrupts nothing, and closes the containers to private bridges', async () => {
+    test('the upgrade interrupts nothing', async () => {
       await withoutInterruption(async (root) =>
         expect(await installThisBuild(root)).not.toContain('NetworkManager was not'),
       );

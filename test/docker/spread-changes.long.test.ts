@@ -21,6 +21,7 @@ import { becomes } from '../support/eventually.ts';
 import type { Named } from '../support/lab/cluster.ts';
 import { useLab } from '../support/lab/use-lab.ts';
 import { unpackReleasedBuild } from '../support/releases/build.ts';
+import { OLDEST_SUPPORTED } from '../support/releases/releases.ts';
 
 const IDLE = 'exec sleep 1d';
 const WITH_FILES = 'docker compose -f compose.yaml -f compose.spread.yaml';
@@ -66,8 +67,8 @@ describe.each([
     await cloud.shell('a', 'docker compose down --timeout 0');
   });
 
-  test('a project of 1.3.0 is spread again without a question or a restart, and stays readable for its user', async () => {
-    await using released = await unpackReleasedBuild('1.3.0');
+  test('a project of an earlier release is spread again without a question or a restart, and stays readable for its user', async () => {
+    await using released = await unpackReleasedBuild(OLDEST_SUPPORTED);
     for (const on of ['a', 'b'])
       await shop.shell(on, `${process.execPath} ${released.executable} spread a b=db`);
     await append(host('b'), 'shop-db-1', 'first');

@@ -13,6 +13,7 @@ import { becomes, until } from '../support/eventually.ts';
 import type { Named } from '../support/lab/cluster.ts';
 import { useLab } from '../support/lab/use-lab.ts';
 import { unpackReleasedBuild } from '../support/releases/build.ts';
+import { OLDEST_SUPPORTED } from '../support/releases/releases.ts';
 
 const TO_B = 'a=web b=db --data-from root@a';
 const TO_A = 'a --data-from b';
@@ -277,14 +278,12 @@ test('a second command is refused during a move, and a move back keeps the older
   await run(['sh', '-c', 'test -d files.before-*'], { cwd: shop.directory('a') });
 });
 
-test('a move that 1.3.0 has left pending is given up, or completed with its copy or a new one', async () => {
-  await using released = await unpackReleasedBuild('1.3.0');
+test('a move that an earlier release has left pending is given up, or completed with its copy or a new one', async () => {
+  await using released = await unpackReleasedBuild(OLDEST_SUPPORTED);
   const attempt = (to: string, words: string): Promise<string> =>
     shop.shell(to, `! ${process.execPath} ${released.executable} spread ${words} --yes 2>&1`);
   const killedInCopy = (): Promise<string> =>
-    shop.withProgram('b', 'tar', '/usr/bin/tar "$@"; [ $1 != --extract ] || kill -9 $PPID', () =>
-      attempt('b', TO_B),
-    );
+    shop.withProgram('b', 'unshare', shop.inLastPass('a', 'kill -9 $PPID'), () => attempt('b', TO_B));
   await shop.shell('b', 'tsflannel spread --leave');
   await killedInCopy();
   await shop.followAdvice((await shop.refusal('b', '--leave')).text);
@@ -303,6 +302,9 @@ test('a move that 1.3.0 has left pending is given up, or completed with its copy
   const script = `case "$*" in *'up --no-start'*) exit 1;; esac; exec ${shop.directory('a')}/../docker-client "$@"`;
   await shop.shell('a', 'cp ../bin/docker ../docker-client');
   await shop.withProgram('a', 'docker', script, () => attempt('a', TO_A));
+  // 1.3.0 left neither fingerprints nor a placeholder.
+  await shop.dropFingerprints('a');
+  await shop.shell('b', 'docker rm shop-db-1');
   expect(await shop.shell('a', `tsflannel spread ${TO_A} --yes 2>&1`)).not.toContain('Last pass');
   expect(await shop.exec('a', 'db', 'cat /named/rows /anonymous/rows /directory/rows')).toBe(
     `${shop.rows.join('\n')}\n`.repeat(3),

@@ -13,6 +13,7 @@ import { allowSsh } from '../support/docker/ssh-logins.ts';
 import type { Named } from '../support/lab/cluster.ts';
 import { useLab } from '../support/lab/use-lab.ts';
 import { unpackReleasedBuild } from '../support/releases/build.ts';
+import { OLDEST_SUPPORTED } from '../support/releases/releases.ts';
 
 const IDLE = 'exec sleep 1d';
 const ENV = 'KEY=value\r\n';
@@ -238,8 +239,8 @@ describe.each([
     await expectUndone(project, 'a');
   });
 
-  test('both options work for the placements of 1.3.0', async () => {
-    await using released = await unpackReleasedBuild('1.3.0');
+  test('both options work for the placements of an earlier release', async () => {
+    await using released = await unpackReleasedBuild(OLDEST_SUPPORTED);
     const old = `${process.execPath} ${released.executable} spread`;
     const project = projectOf('released');
     for (const on of ['a', 'b']) await project.shell(on, `${old} a b=web`);

@@ -16,7 +16,6 @@ import { becomes, eventually, until } from '../support/eventually.ts';
 import type { Named } from '../support/lab/cluster.ts';
 import { useLab } from '../support/lab/use-lab.ts';
 import { codeBlock } from '../support/manual/manual.ts';
-import { unpackReleasedBuild } from '../support/releases/build.ts';
 import { repository } from '../support/repository.ts';
 
 const IDLE = 'exec sleep 1d';
@@ -186,11 +185,11 @@ test('after a first move, why and --undo on the old host lead to no second datab
 
 describe('a complete copy', () => {
   /** Runs a move to b that ends after its copy, because the old container cannot be removed. */
-  function copyOnly(project: SpreadProject, program = 'tsflannel'): Promise<string> {
+  function copyOnly(project: SpreadProject): Promise<string> {
     const { client } = host('a').engine;
     const script = `[ $1 = system ] || exec ${client} "$@"; sed -u 's/^DELETE/PATCH/' | ${client} "$@"`;
     return shop.withProgram('a', 'docker', script, () =>
-      project.shell('b', `! ${program} spread b --data-from a --yes 2>&1`),
+      project.shell('b', `! tsflannel spread b --data-from a --yes 2>&1`),
     );
   }
 
@@ -210,11 +209,12 @@ describe('a complete copy', () => {
   });
 
   test('of 1.3.0 gets the attributes that it lacks', async () => {
-    await using released = await unpackReleasedBuild('1.3.0');
     const project = await runningOn('a', 'older');
     const data = (on: string): string => join(directoryOf(on), 'docker/volumes/older_data/_data');
     await run(['setfacl', '-m', 'u:72:rw', join(data('a'), 'rows')]);
-    await copyOnly(project, `${process.execPath} ${released.executable}`);
+    await copyOnly(project);
+    await project.dropFingerprints('b');
+    await project.shell('b', 'setfacl --remove-all ../docker/volumes/tsflannel-moving-older-*/_data/*/rows');
     expect(await project.shell('b', 'cat /var/lib/tsflannel-spread/older/move.json')).toContain('"copied"');
     await project.shell('b', 'tsflannel spread b --data-from a --yes');
     expect(await listingOf([data('b')])).toEqual(await listingOf([data('a')]));

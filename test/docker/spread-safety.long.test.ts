@@ -1,6 +1,6 @@
 /**
  * What keeps `spread` from losing data or reporting a false success: containers' own files, hooks, images, ports, nested
- * mounts, the way back, and a move that 1.3.0 has left pending. Only in the long run.
+ * mounts, and the way back. Only in the long run.
  */
 import { expect, test } from 'vitest';
 import { COMPOSE, CURRENT_COMPOSE } from '../support/docker/compose.ts';

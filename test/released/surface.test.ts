@@ -17,9 +17,6 @@ import { lacking, releasedText } from './surface.ts';
 
 const root = fileURLToPath(new URL('../../', import.meta.url));
 
-/** Codes that only a host older than 1.3.0 could cause. */
-const RETIRED = ['.codes.port-ranges-withheld: ["warning"], now undefined'];
-
 const commands = await readCommands(async (words) => (await cli([...words, '--help'])).stdout);
 const codes = withCatalogue(codesOf(join(root, 'src/main.ts')));
 
@@ -32,8 +29,7 @@ describe.each(RELEASES)('this build keeps from %s', (release) => {
   });
 
   test('every error, problem and finding code, with its exit code or severity', () => {
-    const gone = lacking(release, 'codes', 'Codes of errors, problems and findings', { codes });
-    expect(gone.filter((one) => !RETIRED.includes(one))).toEqual([]);
+    expect(lacking(release, 'codes', 'Codes of errors, problems and findings', { codes })).toEqual([]);
   });
 
   test('every metric with its kind and labels', () => {

@@ -6,7 +6,6 @@
 import { problem } from '../../api/problems/catalogue.ts';
 import { isPathUp } from '../../api/status.ts';
 import type { Membership } from '../../cluster/cluster-file.ts';
-import { BaseLevel } from '../../cluster/leader/base-level.ts';
 import { startLeaderDuties } from '../../cluster/leader/leader.ts';
 import { keepVoterAddresses } from '../../cluster/peers/member-addresses.ts';
 import { OlderMembers } from '../../cluster/peers/older-members.ts';
@@ -55,14 +54,13 @@ export function startReplicaParts(
       log,
       onDiverged: takeBackup,
       onReplaced: ({ replicaId, address }) =>
-        void stopAsRolledBack(resources, replica, { replica: replicaId, address, isReplaced: true }),
+        void stopAsRolledBack(resources, replica, { replica: replicaId, address }),
       hasStopped: (host) => recoveryPlanWatch.hasStopped(host),
     }),
   );
   const backups = parts.add(new Backups({ directory: dataFiles(dataDir).backups, replica, nodeId, log }));
   parts.add(keepVoterAddresses(replica, dataDir, log));
   parts.add(replica.levels.keep(dataDir, log));
-  parts.add(new BaseLevel(replica, log));
   parts.add(new OlderMembers(replica));
   parts.add(replica.slotRecords.keep(replica, dataDir, log));
   parts.add(startCertificateRenewal(replica, dataDir, log));

@@ -14,8 +14,6 @@ export interface RollbackEvidence {
   /** The member that knows a later state of this host, and is trusted to report that. */
   readonly replica: ReplicaId;
   readonly address: string;
-  /** True if the cluster has replaced this host's replica, and so does not depend on it. */
-  readonly isReplaced?: true;
 }
 
 /** Records the rollback in cluster.json, and ends the agent. Never rejects. */
@@ -29,7 +27,6 @@ export async function stopAsRolledBack(
     name: options.name,
     witness: member?.name ?? evidence.address,
     endpoint: { host: evidence.address, port: member?.port ?? options.port },
-    isOnlyVoter: replica.isOnlyVoter && !evidence.isReplaced,
     contacts: contactsOf(replica, [evidence.replica]),
     unfit: replicaStatusOf(replica, replica.diskFaults.ids)?.unfit ?? [],
   };

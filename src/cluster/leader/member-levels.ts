@@ -39,10 +39,6 @@ interface LevelsReplica extends RpcClient {
   onChange(listener: () => void): void;
 }
 
-export interface BlockingMember extends LevelObstacle {
-  readonly replicaId: ReplicaId;
-}
-
 export class MemberLevels {
   readonly #replica: LevelsReplica;
   readonly #records: Map<ReplicaId, LevelRecord>;
@@ -79,7 +75,7 @@ export class MemberLevels {
    * The members that keep the cluster from rising to `level`. With `trustsRecords`, a member that is not responding is
    * no obstacle if it supported the level when it was last seen.
    */
-  async obstacles(level: number, trustsRecords: boolean): Promise<readonly BlockingMember[]> {
+  async obstacles(level: number, trustsRecords: boolean): Promise<readonly LevelObstacle[]> {
     const others = this.#others();
     const [reported] = await Promise.all([
       Promise.all(others.map(({ replicaId }) => this.probe(replicaId, SURVEY_MS))),
@@ -89,7 +85,7 @@ export class MemberLevels {
       const current = reported[index] ?? null;
       const known = current ?? (trustsRecords ? this.#records.get(replicaId)?.level : undefined);
       if (known !== undefined && known >= level) return [];
-      return [{ replicaId, name, isOutdated: known !== undefined, isResponding: current !== null }];
+      return [{ name, isOutdated: known !== undefined, isResponding: current !== null }];
     });
   }
 

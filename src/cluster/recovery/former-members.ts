@@ -1,8 +1,8 @@
 /**
  * Restores the effects of `member drain` and `member demote` after a recovery, which drops each host's member record
  * until the host joins again. The recovering host notes these settings in cluster.json, and proposes them as soon as it
- * sees the join. They are not in the replicated state, because a new field would keep hosts with 1.3.0 from joining
- * after a disaster.
+ * sees the join. They are not in the replicated state, because a new field would keep hosts with the previous
+ * release from joining after a disaster.
  */
 
 import { Worker } from '../../lib/async/worker.ts';

@@ -12,9 +12,9 @@ import {
   PEERS_MAX,
   PREVIOUS_SUBNETS_MAX,
 } from '../../config/limits.ts';
-import { type NetworkConfig, networkConfig } from '../../config/network-config.ts';
+import { networkConfig } from '../../config/network-config.ts';
 import { hasRestrictions, restrictionLevel } from '../../config/restrictions.ts';
-import { newestSetting } from '../../config/setting-levels.ts';
+import { levelFor } from '../../config/setting-levels.ts';
 import { EXIT } from '../../lib/errors.ts';
 import {
   boolean,
@@ -73,7 +73,7 @@ import { PORT_HOSTS, portMappings, portRanges, publications } from './ports/forw
  * one.
  */
 export const FEATURE_LEVEL = 11;
-/** The level that every supported release knows. A new cluster starts there, and base-level.ts raises an older one to it. */
+/** The level that every supported release knows. A new cluster starts there, and the leader raises an older one to it. */
 export const BASE_LEVEL = 11;
 /** The lowest feature level in stored data. */
 export const FEATURE_LEVEL_MIN = 5;
@@ -301,11 +301,6 @@ export function commandVersion(command: Proposal): number {
     default:
       return 1;
   }
-}
-
-/** The lowest feature level at which all hosts understand a configuration. */
-export function levelFor(config: NetworkConfig): number {
-  return newestSetting(config).level;
 }
 
 function levelOfToken({ ephemeral }: TokenGrant): 1 | 11 {

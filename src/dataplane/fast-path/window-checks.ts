@@ -3,7 +3,7 @@
  * programs can do that for a single connection, so it takes two sysctls.
  *
  * fast-path.json in the run directory is written before each change, so that the next agent or `down` can
- * resume the checks after `kill -9`. Other original sysctl values are in found.json, but 1.3.0 would
+ * resume the checks after `kill -9`. Other original sysctl values are in found.json, but 2.0.0 would
  * reject that file if it listed these two.
  */
 

@@ -11,14 +11,10 @@ export interface AgentProbe {
   readonly length: number;
 }
 
-export interface ReceivedAgentProbe extends AgentProbe {
-  /** Whether the sender's agent sends refusals. That of 1.3.0 does not. */
-  readonly reportsRefusals: boolean;
-}
-
 const MAGIC = Buffer.from('tsfp');
 const TYPE = { request: 1, reply: 2, refusal: 3 } as const;
 const TYPE_NAMES = Object.keys(TYPE) as readonly AgentProbe['type'][];
+/** Always set, and not read. Without this flag, 2.0.0 would not count the reply to a control probe. */
 const REPORTS_REFUSALS = 1;
 const AT = { type: 4, flags: 5, sequence: 6, nonce: 8 } as const;
 const FIELDS_BYTES = AT.nonce + NONCE_BYTES;
@@ -36,13 +32,12 @@ export function encodeAgentProbe(family: Family, { type, sequence, nonce, length
 }
 
 /** Parses the payload of an agent probe or its reply; null for any other payload. */
-export function decodeAgentProbe(family: Family, payload: Buffer): ReceivedAgentProbe | null {
+export function decodeAgentProbe(family: Family, payload: Buffer): AgentProbe | null {
   if (payload.length < FIELDS_BYTES || !payload.subarray(0, MAGIC.length).equals(MAGIC)) return null;
   const type = TYPE_NAMES.find((name) => TYPE[name] === payload[AT.type]);
   if (type === undefined) return null;
   return {
     type,
-    reportsRefusals: (payload.readUInt8(AT.flags) & REPORTS_REFUSALS) !== 0,
     sequence: payload.readUInt16BE(AT.sequence),
     nonce: payload.subarray(AT.nonce, FIELDS_BYTES),
     length: HEADERS_BYTES[family] + payload.length,

@@ -13,12 +13,7 @@ import type { UdpSender } from '../../linux/icmp/probe-socket.ts';
 import { KernelError } from '../../linux/kernel.ts';
 import { AGENT_PROBES, PROBE_ROUTING, type ProbeRouting } from '../../linux/probes/probe-routing.ts';
 import type { System } from '../../linux/system.ts';
-import {
-  type AgentProbe,
-  decodeAgentProbe,
-  encodeAgentProbe,
-  type ReceivedAgentProbe,
-} from './agent-probe-codec.ts';
+import { type AgentProbe, decodeAgentProbe, encodeAgentProbe } from './agent-probe-codec.ts';
 
 /** The limit for replies to one peer, which is twice what its `ProbeBudget` allows it to send. */
 const REPLY_RATE = { burst: 120, intervalMs: 25, keysMax: 4_096 } as const;
@@ -47,7 +42,7 @@ export function agentProbeSockets(
 
 export class AgentProbes implements Disposable {
   readonly #sockets: AgentProbeSockets;
-  readonly #onReply: (reply: ReceivedAgentProbe) => void;
+  readonly #onReply: (reply: AgentProbe) => void;
   readonly #listener: { close(): void } | null;
   /** The sockets for sending, by source address and port. They are opened on first use. */
   readonly #senders = new Map<string, UdpSender>();
@@ -60,7 +55,7 @@ export class AgentProbes implements Disposable {
   #peers: ReadonlySet<Ip> = new Set();
 
   /** The nonce of a reply is valid during the call of `onReply` only. */
-  constructor(sockets: AgentProbeSockets, onReply: (reply: ReceivedAgentProbe) => void) {
+  constructor(sockets: AgentProbeSockets, onReply: (reply: AgentProbe) => void) {
     this.#sockets = sockets;
     this.#onReply = onReply;
     this.#listener = sockets.listen((packet) => this.#receive(packet));

@@ -71,7 +71,7 @@ async function apply(record: HostRecord, fix: Fix, options: FixOptions): Promise
     case 'subnet-file':
       return await rewriteSubnetFile(record);
     case 'forwarding':
-      // The old values are not saved for `down`, because 1.3.0 rejects a found.json with these keys.
+      // The old values are not saved for `down`, because 2.0.0 rejects a found.json with these keys.
       for (const key of fix.keys) await procSysctls.write(key, '1');
       return `Set ${fix.keys.join(', ')} to 1.`;
     case 'reverse-path':

@@ -13,6 +13,7 @@ import { exchange } from '../../support/lab/rolling-upgrade.ts';
 import { useLab } from '../../support/lab/use-lab.ts';
 import { brokenLinks } from '../../support/manual/links.ts';
 import { unpackReleasedBuild } from '../../support/releases/build.ts';
+import { OLDEST_SUPPORTED } from '../../support/releases/releases.ts';
 import { unpackTooOldBuild } from '../../support/releases/too-old.ts';
 import { repository } from '../../support/repository.ts';
 
@@ -248,19 +249,19 @@ describe('install.sh', () => {
     expect(await agentPid()).toBe(pid);
   });
 
-  test('changes nothing while a member is too old, and installs once that member runs 1.3.0', async () => {
+  test('changes nothing while a member is too old, and installs once that member runs a supported release', async () => {
     await using tooOld = await unpackTooOldBuild();
-    await using supported = await unpackReleasedBuild('1.3.0');
+    await using supported = await unpackReleasedBuild(OLDEST_SUPPORTED);
     const next = await makeRelease('beside-old');
     const state = async (): Promise<string> =>
       `${await agentPid()} ${await root.shell(`ls -A ${BASE}; cat ${UNIT}`)}`;
     const before = await state();
 
     await exchange(peer, tooOld.executable);
-    await becomes('the status', () => root.shell('tsflannel status || true'), /older than\s1\.3\.0/);
+    await becomes('the status', () => root.shell('tsflannel status || true'), /older than\s2\.0\.0/);
     expect(await install(next)).toMatchObject({
       code: 6,
-      stderr: expect.stringContaining('but b runs 1.2.0'),
+      stderr: expect.stringContaining('but b runs 1.3.0'),
     });
     expect(await state()).toBe(before);
 

@@ -1,4 +1,4 @@
-/** An agent's saved confirmations outlast its restart, but not a run of the previous release, which does not update them. */
+/** An agent's saved confirmations outlast its restart, a downgrade, and the upgrade after that. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
@@ -16,7 +16,7 @@ useLab(async (built) => {
   lab = built;
 });
 
-test('the second upgrade within one boot starts from the log, and not from the outdated file', async () => {
+test('this build and the previous release take over the confirmations that the other has saved', async () => {
   await using release = await unpackReleasedBuild(OLDEST_SUPPORTED);
   const host = await lab.host('a', { l2: await lab.l2('lan'), address: '10.99.1.1/24' });
   const light = await LightHost.on(lab, host);
@@ -26,22 +26,29 @@ test('the second upgrade within one boot starts from the log, and not from the o
   await agent.json(['network', 'create', 'shop', '--policy=enforce']);
   const { entry } = await light.describe('api-1', 'shop', composeLabels('shop', 'api'));
   const table = (): Promise<string> => host.run(['nft', 'list table ip tsflannel-policy']);
+  const holderOf = (address: string): { readonly since: number } | undefined => {
+    const { holders } = JSON.parse(readFileSync(join(agent.runDir, 'confirmations.json'), 'utf8'));
+    return holders.find((holder: { address: string }) => holder.address === address);
+  };
   /** The version of the list since which the container has its address; 0 if that was taken from the log. */
-  const savedVersion = (): number | undefined =>
-    JSON.parse(readFileSync(join(agent.runDir, 'confirmations.json'), 'utf8')).holders[0]?.since;
+  const savedVersion = (): number | undefined => holderOf(entry.address)?.since;
 
   light.start(entry);
   await until(
     'the address is saved',
     async () => (await table()).includes(entry.address) && savedVersion() !== undefined,
   );
-  await agent.restart();
-  expect(savedVersion()).toBeGreaterThan(0);
+  const since = savedVersion();
+  expect(since).toBeGreaterThan(0);
+  // Without this set, 2.0.0 would trust its log instead of the file.
+  expect(await table()).toContain('set tsf-confirmations-saved');
 
-  agent.executable = release.executable;
-  await agent.restart();
-  await until('the release has written its rules', async () => !(await table()).includes('confirmations'));
-  agent.executable = executable();
-  await agent.restart();
-  await until('the file is replaced', () => savedVersion() === 0);
+  for (const [at, program] of [executable(), release.executable, executable()].entries()) {
+    agent.executable = program;
+    await agent.restart();
+    const next = await light.describe(`web-${at}`, 'shop', composeLabels('shop', 'web'));
+    light.start(next.entry);
+    await until('this agent has saved the file', () => holderOf(next.entry.address) !== undefined);
+    expect(savedVersion()).toBe(since);
+  }
 });

@@ -2,9 +2,9 @@
  * A filter between two hosts that admits ICMP and the hosts' own addresses, but not the containers' range, as a cloud's
  * security group often does. Containers must connect all the same, and no working direct path may be given up.
  */
-import { afterAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { entryOf } from '../../../src/api/problems/catalogue.ts';
-import { becomes, readOnce, until } from '../../support/eventually.ts';
+import { readOnce, until } from '../../support/eventually.ts';
 import type { Agent } from '../../support/lab/agent.ts';
 import {
   addIpv6,
@@ -26,7 +26,6 @@ import { dropOnSwitch, TUNNEL_FRAMES } from '../../support/lab/packet-drops.ts';
 import { orderedPairs } from '../../support/lab/probes.ts';
 import { listen, seenAs } from '../../support/lab/sockets.ts';
 import { useLab } from '../../support/lab/use-lab.ts';
-import { type ReleasedBuild, unpackReleasedBuild } from '../../support/releases/build.ts';
 
 const CODE = 'path-passes-only-pings';
 const IPV4_GROUP = 'ip saddr 10.5.0.0/16 ip protocol != icmp';
@@ -180,11 +179,7 @@ describe('a filter beside a closed tunnel port', () => {
 });
 
 describe('a working direct path is kept', () => {
-  const builds: ReleasedBuild[] = [];
   usePair();
-  afterAll(async () => {
-    for (const build of builds) await build[Symbol.asyncDispose]();
-  });
 
   async function expectDirect(...agents: readonly (readonly [Agent, Agent])[]): Promise<void> {
     await Promise.all(agents.map(([agent, peer]) => expectRouteToStay(agent, peer)));
@@ -207,15 +202,6 @@ describe('a working direct path is kept', () => {
 
   test("while the peer's agent is stopped", async () => {
     await b.stop();
-    await expectDirect([a, b]);
-  });
-
-  test('beside 1.3.0 with that output chain, which does not report its refused replies', async () => {
-    const build = await unpackReleasedBuild('1.3.0');
-    builds.push(build);
-    b.executable = build.executable;
-    await b.agent();
-    await becomes('the path', async () => (await b.status()).peers[0]?.path, 'direct');
     await expectDirect([a, b]);
   });
 });

@@ -1,8 +1,10 @@
 /**
- * Clusters of the previous release, which has not encrypted them by default. test/guest has the cases that need WireGuard.
+ * Unencrypted clusters that an earlier release has created. test/guest has the cases that need WireGuard.
  *
  *     office 10.0.0.10, desk .11 ── router ── 203.0.113.10 vps, .11 spare
  */
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { afterAll, expect, test } from 'vitest';
 import { Agent, executable } from '../../support/lab/agent.ts';
 import { containers, routed } from '../../support/lab/cluster.ts';
@@ -49,7 +51,12 @@ async function initAndUpgrade(agent: Agent, options: readonly string[] = []): Pr
 test.each([[[]], [['--encryption', 'none']]])(
   '--if-needed accepts an unencrypted cluster on a public address with its options %j',
   async (options) => {
-    await initAndUpgrade(spare, options);
+    // Up to 1.3.0, neither the configuration nor setup.json recorded a choice of clear text.
+    await initAndUpgrade(spare, ['--encryption', 'none']);
+    await spare.json(['config', 'set', 'AllowUnencrypted=false']);
+    const path = join(spare.dataDir, 'setup.json');
+    writeFileSync(path, readFileSync(path, 'utf8').replace('"transport":"encryption",', ''));
+
     expect(await spare.json(['init', '--if-needed', ...options])).toMatchObject({ changed: false });
     expect(await spare.json(['config', 'get', 'Encryption'])).toBe('none');
     await spare.stop();

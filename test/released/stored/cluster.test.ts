@@ -8,6 +8,7 @@ import { cpSync, readFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { BASE_LEVEL } from '../../../src/cluster/state/command.ts';
 import { encodeState } from '../../../src/cluster/state/state.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { BOOT_ID as BOOT_ID_SETTING } from '../../../src/linux/proc/sysctl.ts';
@@ -131,7 +132,7 @@ function pick(state: State, isWanted: (field: string) => boolean): State {
 }
 
 describe.each(ALL_RELEASES)('the cluster that %s has stored', (release) => {
-  test('starts with its whole state on every host, and admits a host with its token', async () => {
+  test('starts with its whole state on every host, rises to the base level, and admits a host with its token', async () => {
     const { directory, reports, state, addHost } = await openRecording(release);
     const hosts = HOST_NAMES.map((name) => addHost(name, ADDRESSES[name]));
     const [a, ...learners] = hosts as [TestHost, ...TestHost[]];
@@ -147,6 +148,9 @@ describe.each(ALL_RELEASES)('the cluster that %s has stored', (release) => {
       expect(readFileSync(host.subnetFile)).toEqual(readFileSync(join(root, 'run/flannel/subnet.env')));
       if (host !== a) await host.stop();
     }
+
+    // The other hosts are off.
+    await becomes('the state of a', () => stateOf(a), { featureLevel: BASE_LEVEL });
 
     for (const [command, document] of Object.entries(reports.documents)) {
       const stored = storedPart(withoutContainersOn(a, document));
@@ -169,6 +173,7 @@ describe.each(ALL_RELEASES)('the cluster that %s has stored', (release) => {
     await host.start();
     const kept = pick(state, (field) => RESTORED_FIELDS.includes(field));
     expect(missing(kept, stateOf(host))).toEqual([]);
+    await becomes('the state', () => stateOf(host), { featureLevel: BASE_LEVEL });
     expect(missing(storedPart(reports.documents['leases']), await host.json('leases'))).toEqual([]);
   });
 });

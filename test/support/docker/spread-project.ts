@@ -86,6 +86,12 @@ export class SpreadProject {
     for (const [, on = '', line = ''] of steps) await this.shell(on, line);
   }
 
+  /** Turns the record of the move that is pending on a host into one of 1.3.0, which has no fingerprints. */
+  async dropFingerprints(on: string): Promise<void> {
+    const path = `/var/lib/tsflannel-spread/${this.name}/move.json`;
+    await this.shell(on, `grep -q '"original"' ${path} && sed -zi 's/,\\s*"original": "\\w*"//g' ${path}`);
+  }
+
   async down(hosts: readonly string[]): Promise<void> {
     await Promise.all(hosts.map((on) => this.shell(on, 'docker compose down')));
   }

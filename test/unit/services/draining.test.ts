@@ -229,7 +229,7 @@ describe('member-drain', () => {
 
   test('names the outdated hosts', () => {
     expect(levelError(drain, [{ name: 'db-1', isOutdated: true, isResponding: true }]).text).toBe(
-      '"member drain" needs a newer version of tsflannel (feature level 9) on db-1.',
+      'This command needs a newer version of tsflannel (feature level 9) on db-1.',
     );
   });
 });

@@ -1,7 +1,7 @@
 /**
  * Keeps the MACs that each host has announced for its load-balancing bonds, in cluster.json, so that they are known
- * after a reboot, even if that host's agent is down. They are not in the Raft log, because 1.3.0 could not read
- * them there.
+ * after a reboot, even if that host's agent is down. They are not in the Raft log, because there they would need a
+ * new feature level, which rules out a downgrade.
  *
  * An announcement only names a host, because a voter may have forwarded it and its sender is unknown. The MACs are
  * fetched from the named host, so no member can forge another's.

@@ -39,14 +39,10 @@ export function queryResponder(agent: RunningAgent, directories: Directories): Q
       admitCatchUp();
       return { version: (await agent.extras.services?.catchUp()) ?? null };
     },
-    'port-faults': async () => {
-      const faults = agent.extras.forwarder?.faults ?? [];
-      return {
-        runtime: agent.extras.engine.runtime.name,
-        faults: faults.filter(({ cause }) => cause !== 'other-protocol'),
-        protocolFaults: faults.filter(({ cause }) => cause === 'other-protocol'),
-      };
-    },
+    'port-faults': async () => ({
+      runtime: agent.extras.engine.runtime.name,
+      faults: agent.extras.forwarder?.faults ?? [],
+    }),
     'port-check': (query) => checkPorts(agent, query),
     ports: async (query) => {
       admitConfirmation();

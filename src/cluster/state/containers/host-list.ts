@@ -96,7 +96,7 @@ export function partDigests({
     recordDigest(ownedNames),
     groupsDigest(groups),
     recordsDigest(identities),
-    // Omit this digest if there are no publications, as 1.3.0 does, because the versions are compared between hosts.
+    // Every release omits this digest if there are no publications, and the versions are compared between hosts.
     ...(publications.length > 0 ? [recordsDigest(publications)] : []),
   ];
 }

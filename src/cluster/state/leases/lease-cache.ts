@@ -7,7 +7,7 @@
 import { hash } from 'node:crypto';
 import { LEASES_MAX, STATE_BYTES_MAX } from '../../../config/limits.ts';
 import { networkConfig } from '../../../config/network-config.ts';
-import { hasRestrictions, newerRestriction } from '../../../config/restrictions.ts';
+import { hasRestrictions, PROJECTS_LEVEL, restrictionLevel } from '../../../config/restrictions.ts';
 import { StateFile, type StateFormat } from '../../../lib/files/state-file.ts';
 import {
   canonicalJson,
@@ -89,7 +89,7 @@ function checkedCache(value: unknown): LeaseCache {
  */
 function formatVersion({ config, draining, networks, ports }: LeaseCache['snapshot']): number {
   if (ports !== undefined) return 7;
-  if (networks?.list.some((network) => newerRestriction(network) !== null)) return 7;
+  if (networks?.list.some((network) => restrictionLevel(network) >= PROJECTS_LEVEL)) return 7;
   if (networks?.list.some(hasRestrictions)) return 6;
   if (networks?.withServices !== undefined || networks?.list.some(hasOptions)) return 5;
   if (networks !== undefined) return 4;

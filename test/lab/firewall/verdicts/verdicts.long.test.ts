@@ -1,5 +1,5 @@
 /**
- * Every packet keeps the verdict that the oldest supported release gave it, apart from the leaks closed since. Two equal hosts, one with that
+ * Every packet keeps the verdict that the oldest supported release gave it. Two equal hosts, one with that
  * release and one with this build, get the same containers, foreign rules and packets on a real kernel.
  * TSFLANNEL_TEST_SEED repeats a run's foreign rules.
  */
@@ -228,7 +228,6 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
     const now = await built.verdicts(probes);
     const differences = probes
       .filter((probe) => before.get(probe.name) !== now.get(probe.name) && !isExempt(probe))
-      .filter((probe) => !(leavesPrivateBridge(probe) && now.get(probe.name) === DROPPED))
       .map(({ name }) => `${name}: was ${before.get(name)}; is ${now.get(name)}`);
     if (differences.length === 0) return before;
     const report = [
@@ -300,10 +299,9 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
     if (layout.hasNamedNetworks) expectLandmarks(4, NAMED_LANDMARKS);
   });
 
-  test('a private bridge, which the release left open, reaches no remote container', async () => {
+  test('a private bridge reaches no remote container', async () => {
     const opening = probes.filter(({ name }) => / (datagram|connection) from composed to remote$/.test(name));
     expect(opening.every(leavesPrivateBridge)).toBe(true);
-    expect([...(await released.verdicts(opening)).values()]).not.toContain(DROPPED);
     expect(new Set((await built.verdicts(opening)).values())).toEqual(new Set([DROPPED]));
   });
 
@@ -381,7 +379,7 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
     test('only a host with source NAT drops the clients that it would forward to other hosts', async () => {
       await replaceRules([FORWARD_TO_REMOTE]);
       const asRouter = await compare('as a router');
-      // The release forwarded these too, such as a named network's datagram in the name of a member.
+      // Even a router drops these, such as a named network's datagram in the name of a member.
       const fromBridges = probes.filter(
         (probe) => probe.kind.name === 'datagram' && leavesPrivateBridge(probe),
       );

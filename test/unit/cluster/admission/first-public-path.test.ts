@@ -102,7 +102,7 @@ test('a host behind NAT counts with the address at which the leader sees it', ()
   expect(publicPathError(clusterOf([LAN]), join)?.text).toContain(RENTED_2);
 });
 
-test('admits a host that states no uplink, as one with a VPN or of 1.3.0', () => {
+test('admits a host that states no uplink, as one with a VPN', () => {
   const { uplink: _, ...join } = joinOf(RENTED_2);
   expect(publicPathError(clusterOf([LAN]), join)).toBeNull();
 });

@@ -20,7 +20,12 @@ import {
 } from '../../../../src/cluster/leader/leader.ts';
 import { Replica } from '../../../../src/cluster/replica/replica.ts';
 import { type RpcAnswer, refused } from '../../../../src/cluster/rpc/rpc.ts';
-import { type Command, type CommandResult, decodeCommand } from '../../../../src/cluster/state/command.ts';
+import {
+  BASE_LEVEL,
+  type Command,
+  type CommandResult,
+  decodeCommand,
+} from '../../../../src/cluster/state/command.ts';
 import { toClusterTime } from '../../../../src/cluster/state/leases/lease.ts';
 import type { ClusterState } from '../../../../src/cluster/state/state.ts';
 import { EXIT, userError } from '../../../../src/lib/errors.ts';
@@ -223,9 +228,7 @@ function leading({
           const isResponding = connected.includes(index + 1) || index === 0;
           const isOutdated = known !== null && known < level;
           const isFit = known !== null && !isOutdated && (isResponding || trustsRecords);
-          return isFit
-            ? []
-            : [{ replicaId: toReplicaId(index + 1), name: `host-${index + 1}`, isOutdated, isResponding }];
+          return isFit ? [] : [{ name: `host-${index + 1}`, isOutdated, isResponding }];
         }),
     },
   };
@@ -233,6 +236,8 @@ function leading({
   const handOver = (target: ReplicaId | null) => leadership.serve({ method: 'transfer-leadership', target });
   return { leadership, replica, done, handOver };
 }
+
+const CURRENT = { featureLevel: BASE_LEVEL };
 
 const CREATE = {
   kind: 'network-create',
@@ -252,7 +257,7 @@ describe('the leader', () => {
 
   it('demotes a voter before removing its record, and transfers leadership before removing itself', async () => {
     const removal = { kind: 'member-remove', nodeId: nodeId(2), keepsLease: true } as const;
-    const { leadership, done } = leading();
+    const { leadership, done } = leading({ state: cluster(3, CURRENT).state });
     await leadership.propose(removal);
     const barrier = expect.objectContaining({ kind: 'raise-level' });
     expect(done).toEqual([barrier, { voters: [1, 3], learners: [] }, { ...removal, time: 99 }]);
@@ -290,7 +295,7 @@ describe('the leader', () => {
   });
 
   it('renews a lease that expired before its term, and marks one that expires later as absent', async () => {
-    const replica = cluster(3, { token: grant('t1', { ttlMs: 9 * DAY_MS }) });
+    const replica = cluster(3, { ...CURRENT, token: grant('t1', { ttlMs: 9 * DAY_MS }) });
     const early = replica.expect('acquired', acquireCommand(2)).lease;
     const late = replica.expect('acquired', acquireCommand(3, { time: toClusterTime(10) })).lease;
     let now = DAY_MS + 5;
@@ -303,7 +308,7 @@ describe('the leader', () => {
   });
 
   it('writes one timestamp to the log when a token expires', async () => {
-    const replica = cluster(3);
+    const replica = cluster(3, CURRENT);
     const written = async (now: number): Promise<unknown[]> => {
       const { leadership, done } = leading({ state: replica.state, time: () => now });
       await leadership.performDuties();
@@ -360,6 +365,12 @@ describe('the leader', () => {
     expect(await outcome({ transfer: { kind: 'not-leader', leader: null } })).toBe('not-leader');
   });
 
+  it('raises a stored cluster to the base level, even while a member is off', async () => {
+    const { leadership, done } = leading({ levels: [11, 11, null], connected: [2] });
+    await leadership.performDuties();
+    expect(done).toEqual([{ kind: 'raise-level', time: 99, featureLevel: BASE_LEVEL }]);
+  });
+
   it('raises the feature level when a command first needs it and all members support it', async () => {
     const names = { kind: 'set-names', nodeId: nodeId(1), containers: [], gone: [] } as const;
     const raise = (featureLevel: number): object => ({ kind: 'raise-level', time: 99, featureLevel });
@@ -396,8 +407,8 @@ describe('the leader', () => {
   it('names each host in the way of a command, and says whether it is outdated or not responding', async () => {
     const { leadership } = leading({ levels: [7, 6, null, 6, 7], connected: [2] });
     await expect(leadership.propose(CREATE)).rejects.toThrow(
-      '"network create" needs a newer version of tsflannel (feature level 7) on host-2, host-4 (not responding). ' +
-        '"network create" needs feature level 7 on all hosts, and the leader cannot check the version on host-3 (not responding).',
+      'This command needs a newer version of tsflannel (feature level 7) on host-2, host-4 (not responding). ' +
+        'This command needs feature level 7 on all hosts, and the leader cannot check the version on host-3 (not responding).',
     );
   });
 

@@ -103,7 +103,11 @@ test.each<[string, Network, number]>([
   ['5 % of packet loss', OPEN, 0.05],
   ['a peer without an agent', NO_AGENT, 0],
   ['a kernel that refuses the direct probes', ({ role }) => (role === 'probe' ? 'void' : 'answered'), 0.05],
-  ['a filter beside 1.3.0', (probe) => (probe.role === 'control' ? 'void' : FILTERED(probe)), 0],
+  [
+    'a filter, and a kernel that refuses the control',
+    (probe) => (probe.role === 'control' ? 'void' : FILTERED(probe)),
+    0,
+  ],
 ])('the direct path is kept for an hour with %s', (_, network, loss) => {
   const host = new Host(2);
   host.run(10, network);

@@ -166,6 +166,4 @@ test('an unserved port names the container that publishes it for the other proto
   expect(`${stdout}${stderr}`.replace(/\s+/g, ' ')).toMatch(
     /2456\/udp, but game does so for TCP.*Start a container there.*If game is meant.*forward 3000:2456\/tcp/,
   );
-  // 1.3.0 expects this cause in `protocolFaults` only.
-  expect(await nas.agent.cluster.respond({ method: 'port-faults' })).toMatchObject({ faults: [] });
 });

@@ -1,6 +1,5 @@
 /** Which range a new named network gets, and which clusters can have one. */
 import { describe, expect, test } from 'vitest';
-import { levelFor } from '../../../../../src/cluster/state/command.ts';
 import {
   creationError,
   overlapWithNetworks,
@@ -8,6 +7,7 @@ import {
 import { freeRange } from '../../../../../src/cluster/state/networks/network-pool.ts';
 import type { ClusterState } from '../../../../../src/cluster/state/state.ts';
 import { networkConfigFromJson } from '../../../../../src/config/network-config.ts';
+import { levelFor } from '../../../../../src/config/setting-levels.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { acquireCommand, cluster, configOf, node } from '../../../../support/samples/cluster-state.ts';
 
