@@ -9,7 +9,15 @@ import { isAbsolute } from 'node:path';
 import { EXIT, TsflannelError, type UserError } from '../lib/errors.ts';
 import { encodeFile, StateFile, type StateFormat } from '../lib/files/state-file.ts';
 import { type Family, type Ip, ipFamily, parseIp, toIp } from '../lib/net/ip.ts';
-import { canonicalJson, list, object, oneOf, optional, text } from '../lib/text/strict-json.ts';
+import {
+  canonicalJson,
+  list,
+  looseObject,
+  oneOf,
+  openObject,
+  optional,
+  text,
+} from '../lib/text/strict-json.ts';
 import { compileInterfacePattern } from './interface-pattern.ts';
 import {
   AGENT_OPTIONS_BYTES_MAX,
@@ -256,12 +264,15 @@ const VALUE_LENGTH_MAX = 4_096;
 const storedValues = optional(
   list(text(new RegExp(`^[^\\0]{0,${VALUE_LENGTH_MAX}}$`)), REPEATED_OPTIONS_MAX),
 );
-const optionsFile = object({
+const optionsFile = openObject({
   formatVersion: oneOf(FORMAT_VERSION),
-  options: object(Object.fromEntries(AGENT_OPTION_NAMES.map((name) => [name, storedValues]))),
+  options: looseObject(Object.fromEntries(AGENT_OPTION_NAMES.map((name) => [name, storedValues]))),
 });
 
-/** The format of agent.json. Unknown options count as damage; the values are checked later. */
+/**
+ * The format of agent.json. The values are checked later. The options of a later release have no effect, but stay in the
+ * file, so that a downgrade does not lose them.
+ */
 export const AGENT_OPTIONS_FORMAT: StateFormat<RawAgentOptions> = {
   schema: (value) => optionsFile(value).options,
   bytesMax: AGENT_OPTIONS_BYTES_MAX,

@@ -4,7 +4,7 @@
  * time. Pure.
  */
 import { DOWNTIME_MS_MAX } from '../../config/limits.ts';
-import { integer, nullable, type ObjectOf, object, text } from '../../lib/text/strict-json.ts';
+import { integer, nullable, type ObjectOf, openObject, text } from '../../lib/text/strict-json.ts';
 import type { CLOCK_READING } from '../rpc/rpc.ts';
 import { addTime, type ClusterTime, toClusterTime } from '../state/leases/lease.ts';
 import type { SnapshotFile } from '../state/snapshot-file.ts';
@@ -20,7 +20,7 @@ export const HOST_CLOCKS = {
   /** Unix time. */
   wallMs: integer(Number.MIN_SAFE_INTEGER),
   /** The kernel's boot id and uptime; null if they are not known. */
-  boot: nullable(object({ id: text(/^.{1,64}$/), uptimeMs: integer(0) })),
+  boot: nullable(openObject({ id: text(/^.{1,64}$/), uptimeMs: integer(0) })),
 };
 export type HostClocks = ObjectOf<typeof HOST_CLOCKS>;
 

@@ -13,6 +13,7 @@ import { StateFile, type StateFormat } from '../../lib/files/state-file.ts';
 import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import {
+  array,
   canonicalJson,
   cidr,
   list,
@@ -35,13 +36,13 @@ const RANGES_MAX = 256;
 const suspension = openObject({
   formatVersion: oneOf(FORMAT_VERSION),
   bootId: string,
-  /** The sysctls that were off. */
-  sysctls: list(oneOf(...SYSCTLS), SYSCTLS.length),
+  /** The sysctls that were off. Any that a later release has added stay in the file, and are never written. */
+  sysctls: array(string),
   /** The ranges whose connections may have bypassed conntrack. */
   ranges: list(cidr, RANGES_MAX),
 });
 type Suspension = Parsed<typeof suspension>;
-const FORMAT: StateFormat<Suspension> = {
+export const SUSPENSION_FORMAT: StateFormat<Suspension> = {
   schema: suspension,
   bytesMax: 16 << 10,
   stringify: canonicalJson,
@@ -56,7 +57,7 @@ export class WindowChecks {
   #recorded: Suspension | null = null;
 
   constructor(runDir: string) {
-    this.#file = new StateFile(join(runDir, 'fast-path.json'), FORMAT);
+    this.#file = new StateFile(join(runDir, 'fast-path.json'), SUSPENSION_FORMAT);
   }
 
   /**
@@ -91,8 +92,9 @@ export class WindowChecks {
       const isContainer = (ip: Ip): boolean => found.ranges.some((range) => cidrContains(range, ip));
       using conntrack = new ConntrackBypass();
       await conntrack.relaxAll(({ src, dst }) => isContainer(src) && isContainer(dst));
-      for (const key of found.sysctls)
-        if ((await procSysctls.read(key)) === '1') await procSysctls.write(key, '0');
+      for (const key of SYSCTLS)
+        if (found.sysctls.includes(key) && (await procSysctls.read(key)) === '1')
+          await procSysctls.write(key, '0');
       await this.#file.write(null);
       this.#recorded = null;
     });

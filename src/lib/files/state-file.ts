@@ -1,6 +1,8 @@
 /**
  * A JSON file in which tsflannel keeps state for a later process. It is read within a size limit, checked against a
  * schema, replaced atomically, and readable only by its owner. docs/internals/formats.md lists these files.
+ *
+ * A schema accepts fields that it does not know, so that a release can add some and still be downgraded.
  */
 import { rm } from 'node:fs/promises';
 import { isDeepStrictEqual } from 'node:util';

@@ -5,8 +5,8 @@
 import type { Denial } from '../../api/applications.ts';
 import { DENIALS_MAX } from '../../config/limits.ts';
 import { Worker } from '../../lib/async/worker.ts';
-import { StateFile } from '../../lib/files/state-file.ts';
-import { integer, list, object, oneOf, type Parsed } from '../../lib/text/strict-json.ts';
+import { StateFile, type StateFormat } from '../../lib/files/state-file.ts';
+import { integer, list, oneOf, openObject, type Parsed } from '../../lib/text/strict-json.ts';
 import { AttemptLog, type RecordedAttempt } from './attempt-log.ts';
 import { POLICY_TABLE } from './attempt-record.ts';
 import { AttemptSets, type AttemptSetsOptions } from './attempt-sets.ts';
@@ -25,11 +25,16 @@ export interface DenialKeeperOptions extends Pick<AttemptSetsOptions, 'tables' |
 }
 
 const RETRY_MS = 60_000;
-const denialFile = object({
+const denialFile = openObject({
   formatVersion: oneOf(1),
   overflowMs: integer(0),
   denials: list(denialRecord, DENIALS_MAX),
 });
+
+export const DENIALS_FORMAT: StateFormat<Parsed<typeof denialFile>> = {
+  schema: denialFile,
+  bytesMax: 16 << 20,
+};
 
 export class DenialKeeper {
   readonly #log = new AttemptLog(DENIAL_RULES);
@@ -47,7 +52,7 @@ export class DenialKeeper {
       families: ['ip', 'bridge'],
       onFull: () => this.#log.noteOverflow(Date.now()),
     });
-    this.#file = new StateFile(path, { schema: denialFile, bytesMax: 16 << 20 });
+    this.#file = new StateFile(path, DENIALS_FORMAT);
     this.#saver = new Worker({ run: () => this.#save(), retryMs: RETRY_MS, onError: options.onError });
   }
 

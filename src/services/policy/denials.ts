@@ -11,13 +11,13 @@ import { groupBy } from '../../lib/collections/group-by.ts';
 import { cached, differingParts } from '../../lib/collections/immutable.ts';
 import { cidrContains, cidrLast } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
-import { integer, ip, nullable, object, oneOf, type Parsed } from '../../lib/text/strict-json.ts';
+import { integer, ip, nullable, oneOf, openObject, type Parsed } from '../../lib/text/strict-json.ts';
 import { entriesOf, identityName, isPermitted, missingEntry } from '../catalog/permissions.ts';
 import { type AttemptRules, IDENTIFICATION_MS, type RecordedAttempt } from './attempt-log.ts';
 import { unconfirmedDenial } from './denials-unconfirmed.ts';
 import type { PolicyNetwork } from './policy-networks.ts';
 
-export const denialRecord = object({
+export const denialRecord = openObject({
   network: networkId,
   from: ip,
   to: ip,

@@ -11,6 +11,7 @@ import {
   resolveAgentOptions,
   writeAgentOptions,
 } from '../../../src/config/agent-options.ts';
+import { orThrow } from '../../../src/lib/errors.ts';
 import { encodeFile } from '../../../src/lib/files/state-file.ts';
 import { decodeFile } from '../../support/decode-file.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
@@ -172,10 +173,19 @@ describe('stored agent options', () => {
       '',
       '{}',
       '{"formatVersion":2,"options":{}}',
-      '{"formatVersion":1,"options":{"x":["1"]}}',
+      '{"formatVersion":1,"options":{"port":[1]}}',
     ])
       expect(decodeFile(AGENT_OPTIONS_FORMAT, new TextEncoder().encode(text))).toBeUndefined();
     await fc.assert(fc.property(fc.uint8Array(), (bytes) => void decodeFile(AGENT_OPTIONS_FORMAT, bytes)));
+  });
+  it('of a later release have no effect, and stay in the file', async () => {
+    const path = join(temporaryDirectory(), 'agent.json');
+    await writeFile(path, '{"formatVersion":1,"options":{"later":["1"],"port":["7000"]}}');
+    const sources = { flags: { port: ['7001'] }, stored: await readAgentOptions(path), hostName: 'a' };
+    const { options, raw } = orThrow(resolveAgentOptions(sources));
+    expect(options).toEqual(orThrow(resolveAgentOptions({ ...sources, stored: {} })).options);
+    await writeAgentOptions(path, raw);
+    expect(await readAgentOptions(path)).toEqual({ later: ['1'], port: ['7001'] });
   });
   it('are empty if their file is missing, and give an error if it is corrupt', async () => {
     const path = join(temporaryDirectory(), 'agent.json');

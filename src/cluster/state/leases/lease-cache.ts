@@ -10,6 +10,7 @@ import { networkConfig } from '../../../config/network-config.ts';
 import { hasRestrictions, PROJECTS_LEVEL, restrictionLevel } from '../../../config/restrictions.ts';
 import { StateFile, type StateFormat } from '../../../lib/files/state-file.ts';
 import {
+  anyObject,
   canonicalJson,
   DecodeError,
   integer,
@@ -17,8 +18,8 @@ import {
   list,
   nullable,
   type ObjectOf,
-  object,
   oneOf,
+  openObject,
   optional,
   string,
 } from '../../../lib/text/strict-json.ts';
@@ -35,7 +36,7 @@ const CACHE = {
   clusterId,
   epoch,
   nodeId,
-  snapshot: object({
+  snapshot: openObject({
     index: integer(0),
     config: networkConfig,
     own: nullable(lease),
@@ -48,10 +49,8 @@ const CACHE = {
 };
 export type LeaseCache = ObjectOf<typeof CACHE>;
 
-const cacheFile = object({
-  body: object({ formatVersion: oneOf(1, 2, 3, 4, 5, 6, 7), ...CACHE }),
-  sha256: string,
-});
+const cacheFile = openObject({ body: anyObject, sha256: string });
+const cacheBody = openObject({ formatVersion: oneOf(1, 2, 3, 4, 5, 6, 7), ...CACHE });
 
 export const LEASE_CACHE_FORMAT: StateFormat<LeaseCache> = {
   schema: checkedCache,
@@ -73,11 +72,11 @@ function withChecksum(cache: LeaseCache): string {
   return `{"body":${body},"sha256":"${digest(body)}"}`;
 }
 
-/** Parses the file's content. Throws DecodeError for anything that `withChecksum` has not written. */
+/** Parses the file's content. The checksum also covers the fields that this release does not know. Throws DecodeError. */
 function checkedCache(value: unknown): LeaseCache {
   const { body, sha256 } = cacheFile(value);
   if (sha256 !== digest(canonicalJson(body))) throw new DecodeError('sha256: not the checksum of the body');
-  const { formatVersion: version, ...cache } = body;
+  const { formatVersion: version, ...cache } = cacheBody(body);
   if (version !== formatVersion(cache.snapshot))
     throw new DecodeError('formatVersion: not that of the content');
   return cache;

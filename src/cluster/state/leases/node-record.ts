@@ -19,8 +19,8 @@ import {
   ip,
   list,
   nullable,
-  object,
   oneOf,
+  openObject,
   optional,
   type Parsed,
   string,
@@ -30,7 +30,7 @@ import { type Lease, type LeaseSnapshot, lease } from './lease.ts';
 
 const BYTES_MAX = 32 << 20;
 
-const nodeLease = object({
+const nodeLease = openObject({
   name: string,
   lease,
   runsFlannel: boolean,
@@ -45,18 +45,18 @@ const nodeLease = object({
 });
 export type NodeLease = Parsed<typeof nodeLease>;
 
-const nodeLeases = object({
+const nodeLeases = openObject({
   config: nodeNetworkConfig,
   own: nodeLease,
   /** The annotations `node-public-ip` and `node-public-ipv6`, which select the interface. */
-  publicIps: object({ publicIp: nullable(ip), publicIpv6: nullable(ip) }),
+  publicIps: openObject({ publicIp: nullable(ip), publicIpv6: nullable(ip) }),
   peers: list(nodeLease, KUBE_NODES_MAX),
   keepsFlannelMtu: flag,
   keepsFlannelRules: flag,
 });
 export type NodeLeases = Parsed<typeof nodeLeases>;
 
-const nodeRecord = object({
+const nodeRecord = openObject({
   formatVersion: oneOf(1),
   name: string,
   nodeId,

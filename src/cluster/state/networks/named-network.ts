@@ -26,6 +26,7 @@ import {
   type ObjectOf,
   object,
   oneOf,
+  openObject,
   optional,
   type Parsed,
   text,
@@ -96,7 +97,7 @@ export const NETWORK_OPTIONS = {
 };
 export type NamedNetworkOptions = ObjectOf<typeof NETWORK_OPTIONS>;
 
-export const namedNetwork = object({
+export const NAMED_NETWORK = {
   ...NETWORK_SPEC,
   ...NETWORK_OPTIONS,
   /**
@@ -104,7 +105,8 @@ export const namedNetwork = object({
    * as the removal starts, its range only after the last confirmation.
    */
   removingOn: list(nodeId, LEASES_MAX),
-});
+};
+export const namedNetwork = object(NAMED_NETWORK);
 export type NamedNetwork = Parsed<typeof namedNetwork>;
 export const namedNetworks = list(namedNetwork, NETWORKS_MAX);
 
@@ -143,7 +145,7 @@ export const hostSlot = object({ nodeId, slot: integer(1, LEASES_MAX) });
 export type HostSlot = Parsed<typeof hostSlot>;
 
 /** The named networks and the slots of all hosts, as the data plane gets them. */
-export const networksView = object({
+export const networksView = openObject({
   list: namedNetworks,
   slots: list(hostSlot, LEASES_MAX),
   /** The ids of the networks that have service addresses; left out if none has. */

@@ -63,7 +63,7 @@ function mappingList<T extends PortMapping>(parse: Parser<T>): Parser<readonly T
  * What the data plane knows of forwarded ports. `slots` has the slot (see `hostSlot`) of each entry and target
  * host.
  */
-export const portsView = object({ list: forwardedPorts, slots: list(hostSlot, LEASES_MAX) });
+export const portsView = openObject({ list: forwardedPorts, slots: list(hostSlot, LEASES_MAX) });
 export type PortsView = Parsed<typeof portsView>;
 
 /** A port or range with its protocol, as in `22/tcp`. */

@@ -3,20 +3,25 @@
  * of iptables' `filter` table were missing. The file is written before each change, so that `down` can
  * restore the host even after the agent was killed. It describes the running kernel, and is ignored after a
  * reboot.
+ *
+ * The fields and sysctls of a later release stay in the file, because that release could not find the old values
+ * again. They have no other effect: only the sysctls of SYSCTL_KEY are ever restored.
  */
 
 import { EXIT, TsflannelError } from '../../../lib/errors.ts';
 import { StateFile, type StateFormat } from '../../../lib/files/state-file.ts';
 import type { Family } from '../../../lib/net/ip.ts';
 import {
+  at,
   boolean,
   canonicalJson,
-  Fields,
-  object,
+  fieldsOf,
+  looseObject,
   oneOf,
+  openObject,
+  optional,
   type Parsed,
   type Parser,
-  record,
   text,
 } from '../../../lib/text/strict-json.ts';
 import { SYSCTL_KEY } from '../../../linux/proc/sysctl.ts';
@@ -36,32 +41,38 @@ const NOTHING_FOUND: Found = { sysctls: {}, filters: {} };
 /** Reads found.json. Returns NOTHING_FOUND if it is missing or predates the last boot, which undid our changes. */
 export async function readFound(path: string, bootId: string): Promise<Found> {
   const file = await new StateFile(path, FORMAT).readOfBoot(bootId);
-  return file === null ? NOTHING_FOUND : { sysctls: file.sysctls, filters: file.filters };
+  if (file === null) return NOTHING_FOUND;
+  const known = Object.entries(file.sysctls).filter(([key]) => SYSCTL_KEY.test(key));
+  return {
+    sysctls: Object.fromEntries(known.map(([key, old]) => [key, String(old)])),
+    filters: filters(file.filters),
+  };
 }
 
+/** Replaces what `readFound` returns, and keeps the rest of the file. */
 export async function writeFound(path: string, bootId: string, found: Found): Promise<void> {
-  await new StateFile(path, FORMAT).write({ formatVersion: FORMAT_VERSION, bootId, ...found });
+  const file = new StateFile(path, FORMAT);
+  const before = await file.readOfBoot(bootId);
+  const unknown = Object.entries(before?.sysctls ?? {}).filter(([key]) => !SYSCTL_KEY.test(key));
+  const sysctls = { ...Object.fromEntries(unknown), ...found.sysctls };
+  await file.write({ ...before, formatVersion: FORMAT_VERSION, bootId, sysctls, filters: found.filters });
 }
 
 export async function removeFound(path: string): Promise<void> {
   await new StateFile(path, FORMAT).write(null);
 }
 
-const filter: Parser<FilterFound> = record((fields) => ({
-  dockerUserMissing: fields.get('dockerUserMissing', boolean),
-  userJumpMissing: fields.get('userJumpMissing', boolean),
-  forwardPolicyAccept: fields.get('forwardPolicyAccept', boolean),
-}));
+const filter: Parser<FilterFound> = openObject({
+  dockerUserMissing: boolean,
+  userJumpMissing: boolean,
+  forwardPolicyAccept: boolean,
+});
+const filters: Parser<Found['filters']> = openObject({ 4: optional(filter), 6: optional(filter) });
 
-const filters: Parser<Found['filters']> = record((fields) => ({
-  ...(fields.has('4') ? { 4: fields.get('4', filter) } : {}),
-  ...(fields.has('6') ? { 6: fields.get('6', filter) } : {}),
-}));
-
-const foundFile = object({
+const foundFile = looseObject({
   formatVersion: oneOf(FORMAT_VERSION),
   bootId: text(/^[0-9a-f-]{0,36}$/),
-  sysctls,
+  sysctls: oldValues,
   filters,
 });
 
@@ -80,10 +91,9 @@ const FORMAT: StateFormat<Parsed<typeof foundFile>> = {
     ),
 };
 
-function sysctls(value: unknown): Readonly<Record<string, string>> {
-  const fields = new Fields(value);
-  const keys = Object.keys(Object(value)).filter((key) => SYSCTL_KEY.test(key));
-  const old = keys.map((key) => [key, fields.get(key, text(/^\d{1,5}$/))] as const);
-  fields.end();
-  return Object.fromEntries(old);
+/** Parses the old values of sysctls. Those of unknown sysctls may have any form. */
+function oldValues(value: unknown): Readonly<Record<string, unknown>> {
+  const entries = fieldsOf(value);
+  for (const [key, old] of entries) if (SYSCTL_KEY.test(key)) at(key, text(/^\d{1,5}$/), old);
+  return Object.fromEntries(entries);
 }

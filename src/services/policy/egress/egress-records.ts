@@ -12,8 +12,8 @@ import {
   integer,
   ip,
   nullable,
-  object,
   oneOf,
+  openObject,
   optional,
   type Parsed,
   string,
@@ -27,7 +27,7 @@ import { listingNetwork } from './project-bridges.ts';
 
 const DNS_PORT = 53;
 
-export const egressRecord = object({
+export const egressRecord = openObject({
   network: networkId,
   /** The project whose egress exceptions apply: the bridge's owner or, on a named network, the container's project. */
   project: nullable(string),

@@ -6,7 +6,7 @@ import {
   array,
   canonical,
   cidr,
-  object,
+  openObject,
   type Parsed,
   text,
   unlessMalformed,
@@ -14,7 +14,7 @@ import {
 import { COMPOSE_PROJECT } from '../../../runtime/containers/containers.ts';
 import { BRIDGE_NAME, type EngineNetwork } from '../../../runtime/engine/engine.ts';
 
-export const projectBridge = object({
+export const projectBridge = openObject({
   device: text(/^br-[0-9a-f]{12}$/),
   project: canonical('project', projectEntry),
   subnets: array(cidr),
