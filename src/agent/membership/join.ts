@@ -74,6 +74,13 @@ interface Join {
   readonly signal: AbortSignal;
 }
 
+/** What the data directory held before a host began to join as a new member. */
+interface FormerFiles {
+  readonly identity: Identity | null;
+  /** The membership that the cluster has ended. Any failure puts it back, so that the agent can run until the next attempt. */
+  readonly expired: Membership | null;
+}
+
 /** Throws TsflannelError (exit 2) unless the text has the form of a token. */
 export function requireToken(text: string): JoinToken {
   const token = parseToken(text);
@@ -104,61 +111,82 @@ export async function joinExisting(
   const join = { resources, options, token, contacts, isReturning, signal };
   try {
     return await (step.kind === 'join'
-      ? joinAsNew(join, identity, step.requestId, expired)
+      ? joinAsNew(join, { identity, expired }, step.requestId)
       : joinNewerEpoch(join, step));
   } catch (error) {
     throw await explainByMtu(resources.system, error, resources.watcher.selection?.host, contacts);
   }
 }
 
-/**
- * Joins as a new member. `interrupted` is the request id of an earlier attempt that got no answer. `expired` is the
- * membership to put back after any failure, so that the agent can run until the next attempt.
- */
+/** Joins as a new member. `interrupted` is the request id of an earlier attempt that got no answer. */
 async function joinAsNew(
   join: Join,
-  stored: Identity | null,
+  former: FormerFiles,
   interrupted: string | null,
-  expired: Membership | null,
 ): Promise<StartedMember> {
   const { resources, options } = join;
   const { dataDir } = options;
   resources.watcher.require();
   requireOtherHost(join);
   await resources.firewall.check();
-  let identity = stored ?? createIdentity();
+
+  const offered = former.identity ?? createIdentity();
   const requestId = interrupted ?? randomUUID();
-  const undoJoin = async (): Promise<void> => {
-    if (expired === null) await forgetMembership(dataDir);
-    else await saveClusterFile(dataDir, expired);
-    if (stored === null) await removeIdentity(dataDir);
-    else if (identity !== stored) await saveIdentity(dataDir, stored);
-  };
-  await saveIdentity(dataDir, identity);
+  await saveIdentity(dataDir, offered);
   await saveClusterFile(dataDir, { state: 'unfinished', command: 'join', clusterId: '', requestId });
-  const askWithNewKey = async (error: unknown): Promise<JoinAnswer> => {
-    if (!(error instanceof TsflannelError) || error.refusal.code !== KEY_IN_USE) throw error;
-    options.log.info('key-replaced', 'Another host has the same key, so this host joins with a new key.');
-    identity = createIdentity();
-    await saveIdentity(dataDir, identity);
-    return await askToJoin(join, identity, requestId, () => null);
-  };
-  let answer: JoinAnswer;
-  try {
-    answer = await askToJoin(join, identity, requestId, () => null).catch(askWithNewKey);
-  } catch (error) {
-    if (expired !== null || afterFailedJoin(error, interrupted !== null) === 'none') await undoJoin();
+
+  const { identity, answer } = await gainAdmission(join, offered, requestId).catch(async (error: unknown) => {
+    const isRefused = afterFailedJoin(error, interrupted !== null) === 'none';
+    if (isRefused || former.expired !== null) await restoreFiles(dataDir, former);
     throw error;
-  }
-  return await becomeMember(join, identity, requestId, answer, async (error, replica) => {
-    const isRefused = afterFailedJoin(error, false) === 'none';
-    if (isRefused) await withdraw(resources, identity, replica);
-    await replica.close();
-    // The failed join has replaced the database, so create one for the expired membership. It may be empty, because the
-    // cluster no longer uses that replica id.
-    if (expired !== null) await (await databaseFor(dataDir, expired)).close();
-    if (expired !== null || isRefused) await undoJoin();
   });
+  return await becomeMember(join, identity, requestId, answer, (error, replica) =>
+    undoAdmission(join, former, replica, error),
+  );
+}
+
+/** Asks the cluster to admit a new member. If another host has the same key, stores a new identity and asks again. */
+async function gainAdmission(
+  join: Join,
+  offered: Identity,
+  requestId: string,
+): Promise<{ readonly identity: Identity; readonly answer: JoinAnswer }> {
+  try {
+    return { identity: offered, answer: await askToJoin(join, offered, requestId, () => null) };
+  } catch (error) {
+    if (!(error instanceof TsflannelError) || error.refusal.code !== KEY_IN_USE) throw error;
+  }
+  const { dataDir, log } = join.options;
+  log.info('key-replaced', 'Another host has the same key, so this host joins with a new key.');
+  const identity = createIdentity();
+  await saveIdentity(dataDir, identity);
+  return { identity, answer: await askToJoin(join, identity, requestId, () => null) };
+}
+
+/**
+ * Closes the replica of an admitted host whose join has failed. A refusal ends the join, here and in the cluster. After
+ * any other error the join stays unfinished, so that the same command continues it.
+ */
+async function undoAdmission(
+  { resources, options: { dataDir } }: Join,
+  former: FormerFiles,
+  replica: Replica,
+  error: unknown,
+): Promise<void> {
+  const isRefused = afterFailedJoin(error, false) === 'none';
+  if (isRefused) await withdraw(resources, replica);
+  await replica.close();
+  // The failed join has replaced the database, so create one for the expired membership. It may be empty, because the
+  // cluster no longer uses that replica id.
+  if (former.expired !== null) await (await databaseFor(dataDir, former.expired)).close();
+  if (isRefused || former.expired !== null) await restoreFiles(dataDir, former);
+}
+
+async function restoreFiles(dataDir: string, { identity, expired }: FormerFiles): Promise<void> {
+  if (expired === null) await forgetMembership(dataDir);
+  else await saveClusterFile(dataDir, expired);
+  if (identity === null) await removeIdentity(dataDir);
+  else await saveIdentity(dataDir, identity);
 }
 
 /**
@@ -318,7 +346,8 @@ async function databaseFor(dataDir: string, membership: Membership): Promise<Lev
 }
 
 /** Removes this host from a cluster that has admitted it, after the join was refused at a later step. */
-async function withdraw(resources: HostResources, { nodeId }: Identity, replica: Replica): Promise<void> {
+async function withdraw(resources: HostResources, replica: Replica): Promise<void> {
+  const { nodeId } = replica.identity;
   const signal = AbortSignal.timeout(WITHDRAWAL_MS);
   try {
     await replica.propose({ kind: 'member-remove', nodeId, keepsLease: false }, signal);
