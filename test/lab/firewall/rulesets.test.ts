@@ -19,12 +19,7 @@ import { dropTable, hashedDnat, tableText, verdictMap } from '../../../src/linux
 import { withOldVerdictMaps } from '../../../src/linux/firewall/nft/old-verdict-maps.ts';
 import { scopingExec } from '../../../src/linux/firewall/nft/scoped-writes.ts';
 import { loadStepwise } from '../../../src/linux/firewall/nft/stepwise-load.ts';
-import {
-  DEBIAN_RELEASES,
-  type Distribution,
-  debianTool,
-  writeTools,
-} from '../../support/lab/firewall-tools.ts';
+import { type Distribution, debianTool, NFT_BUILDS, writeTools } from '../../support/lab/firewall-tools.ts';
 import { runTool, toolsOf } from '../../support/lab/lab-firewall.ts';
 import type { Namespace } from '../../support/lab/namespace.ts';
 import { useLab } from '../../support/lab/use-lab.ts';
@@ -32,10 +27,6 @@ import { IPTABLES_SAMPLES, SAMPLE_TABLES } from '../../support/samples/rulesets.
 
 const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const FURTHER_BUILDS = process.env['TSFLANNEL_TEST_NFT']?.split(':') ?? [];
-const TOOLS: readonly (readonly [string, Distribution])[] = [
-  ...DEBIAN_RELEASES.map((release) => [`Debian ${release}`, { release }] as const),
-  ...FURTHER_BUILDS.map((nftPath) => [nftPath, { nftPath }] as const),
-];
 
 /** The tables that a restarted agent should recognise by their listing. The others have raw keys, which nft reformats. */
 const RECOGNISED = [
@@ -80,6 +71,45 @@ describe('the rules that the newest nft has written', () => {
   );
 });
 
+describe.each(NFT_BUILDS)('all rules that the tools of %s have written', (_, writer) => {
+  let host: Namespace;
+  let tables: readonly string[];
+  useLab(async (lab) => {
+    host = await lab.namespace('a');
+    host.useTools(join(lab.directory, 'tools'));
+    writeTools(host.tools, writer);
+    const hasBridgeMeta = await knowsBridgeMeta(host);
+    // Each sample gets a name of its own, so that one ruleset has them all.
+    tables = SAMPLE_TABLES.flatMap(({ file, tables }) => tables.map((table) => tableText(file, table))).map(
+      (text) => (hasBridgeMeta ? text : text.replace(/\b([io])brname\b/g, '$1ifname')),
+    );
+  });
+
+  // An agent in a container has another nft than the one with which the administrator saves the host's rules.
+  test.each(NFT_BUILDS)('load at the next boot if the nft of %s has saved them', async (_, lister) => {
+    const versionOf = async (distribution: Distribution): Promise<string> => {
+      writeTools(host.tools, distribution);
+      return await runTool(host, 'nft --version');
+    };
+    const [listerVersion, writerVersion] = [await versionOf(lister), await versionOf(writer)];
+    // The one exception: 1.0.2 misprints the only form of a verdict map in which a later nft crashes no older one.
+    const misprintsMaps = / v1\.0\.2 /.test(listerVersion) && !/ v1\.0\.[0-8] /.test(writerVersion);
+    const written = tables.filter((text) => !(misprintsMaps && text.includes(' : verdict')));
+    await runNft(withOldVerdictMaps(toolsOf(host, 'nft')), `flush ruleset\n${written.join('')}`);
+    await runTool(host, 'iptables-restore', IPTABLES_SAMPLES['plain.iptables']);
+    await runTool(host, 'ip6tables-restore', IPTABLES_SAMPLES['plain.ip6tables']);
+    const before = await listTables(toolsOf(host, 'nft'));
+
+    writeTools(host.tools, lister);
+    const saved = await runTool(host, 'nft list ruleset');
+    await runTool(host, 'nft flush ruleset');
+    await runTool(host, 'nft -f -', saved);
+    expect(await listTables(toolsOf(host, 'nft'))).toEqual(before);
+    // No package has nft 1.0.2, which lists such a set as `type 0`.
+    expect(saved).not.toContain('typeof @');
+  });
+});
+
 async function knowsBridgeMeta(host: Namespace): Promise<boolean> {
   return (await host.tryRun(['nft', 'table bridge t { chain c { meta ibrname "x"; }; }'])).code === 0;
 }
@@ -95,7 +125,7 @@ const PRINT_REACHED = `
     for (let n = 0; n < 50; n++) net.connect({ host: '127.0.0.1', port: 80, localPort: Number(process.argv[1]) + n });
   });`;
 
-describe.each(TOOLS)('the tools of %s', (_, distribution) => {
+describe.each(NFT_BUILDS)('the tools of %s', (_, distribution) => {
   let host: Namespace;
   let hasBridgeMeta: boolean;
   useLab(async (lab) => {

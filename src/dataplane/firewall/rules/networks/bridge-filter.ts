@@ -45,9 +45,9 @@ export function closedBridges(bridges: string): { rules: readonly string[]; chai
   const entering = `oifname ${bridges} iifname != ${ANY_BRIDGE} ct state invalid,untracked drop`;
   return {
     rules: [
-      `fib daddr oifname ${bridges} fib daddr . iif oif missing goto tsf-only-bridged`,
-      `fib saddr oifname ${bridges} fib saddr . iif oif missing goto tsf-only-bridged`,
-      `iifname ${bridges} fib saddr . iif oif missing drop`,
+      `fib daddr oifname ${bridges} fib daddr . iif oif 0 goto tsf-only-bridged`,
+      `fib saddr oifname ${bridges} fib saddr . iif oif 0 goto tsf-only-bridged`,
+      `iifname ${bridges} fib saddr . iif oif 0 drop`,
     ],
     chains: [
       { name: 'tsf-only-bridged', rules: [`${fromGuest} ${stamp} accept`, 'drop'] },
