@@ -113,6 +113,18 @@ export const BRIDGE_PROBLEMS = {
         ? `The bridge was deleted. Restart Docker, which recreates it: "${restart}".`
         : `Run "${cli} restart ${containers.map((each) => commandWord(each, 'CONTAINER')).join(' ')}".`,
   }),
+  'container-port-gone': defineForRaft({
+    title: "Container's address is bound to a port that is gone",
+    severity: 'error',
+    check: 'D16',
+    explainedBy: ['containers-detached'],
+    examples: [{ containers: ['db'] as readonly string[] }],
+    containers: ({ containers }) => containers,
+    text: ({ containers }, { name }) =>
+      `Other hosts cannot connect to ${list(containers)}: the address is bound to a bridge port that no longer exists, and ${name} has reported no new one.`,
+    fix: ({ containers }, { cli }) =>
+      `Run "${cli} restart ${containers.map((each) => commandWord(each, 'CONTAINER')).join(' ')}".`,
+  }),
   'bridge-on-foreign-subnet': defineForRaft({
     title: "Bridge has another host's subnet",
     severity: 'error',

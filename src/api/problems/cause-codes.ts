@@ -45,7 +45,7 @@ export const CAUSE_CODES = {
   'name-outdated':
     'the name or service leads to an address that another container has taken, or `/etc/hosts` has a wrong one',
   'address-closed':
-    'the address has changed hands, and refuses new connections from hosts that may still know its last owner',
+    'the address has changed hands, and refuses new connections from hosts that may still know its last owner; or it is bound to a bridge port that no longer exists',
   'container-stopped': 'the container has exited, has run out of memory, or was never started',
   'container-restarting': 'the container is in a crash loop',
   'container-removed': 'the container was removed',

@@ -2,6 +2,8 @@
  * Tracks the running containers whose address is bound to a bridge port that is gone, so that no other host reaches them.
  * That is normal while a container ends. If it lasts, the runtime has probably not reported a restart.
  */
+import { problem } from '../../../api/problems/catalogue.ts';
+import type { Problem } from '../../../api/status.ts';
 import { rethrow, Worker } from '../../../lib/async/worker.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import type { LocalContainer } from '../../catalog/local/local-container.ts';
@@ -28,6 +30,11 @@ export class LostPorts implements AsyncDisposable {
     const nowMs = performance.now();
     const lasting = [...this.#lost].filter(([, { sinceMs }]) => nowMs - sinceMs >= REPORT_MS);
     return new Map(lasting.map(([address, { name }]) => [address, name]));
+  }
+
+  get problems(): readonly Problem[] {
+    const containers = [...new Set(this.names.values())].sort();
+    return containers.length === 0 ? [] : [problem('container-port-gone', { containers })];
   }
 
   /** Takes all containers whose port is gone now. */

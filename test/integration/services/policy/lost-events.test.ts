@@ -4,13 +4,15 @@ import { portNumber } from '../../../../src/services/policy/port-numbers.ts';
 import { becomes } from '../../../support/eventually.ts';
 import { useCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
+import { whyShows } from '../../agent/operations/reports/helpers.ts';
 
 const POLICY = 'tsflannel-policy';
 
 let a: TestHost;
+let b: TestHost;
 
-useCluster(['a'], async (hosts) => {
-  ({ a } = hosts);
+useCluster(['a', 'b'], async (hosts) => {
+  ({ a, b } = hosts);
   await a.text('network create shop --policy enforce');
 });
 
@@ -40,6 +42,26 @@ test("the new port is bound after the kernel's event, if the runtime's list show
   const pid = a.docker.restartUnreported('fixed');
   a.system.kernel.emit({ kind: 'link', iface: `veth${pid}`, vxlan: false, port: pid * 10 });
   await isBound(pid);
+});
+
+test('status and why name a container whose new port stays unknown, and not one that has merely ended', async () => {
+  const stuck = await a.runContainer('stuck', { listens: [80] });
+  const ended = await a.runContainer('ended');
+  await becomes('both bindings', () => [stuck, ended].flatMap(({ pid }) => setsWith(pid)()).length, 2);
+  const respond = a.docker.hold(`/containers/${stuck.id}/json`);
+  const pid = a.docker.restartUnreported('stuck');
+  a.docker.stopContainer('ended');
+  a.system.kernel.emit({ kind: 'link', iface: `veth${pid}`, vxlan: false, port: pid * 10 });
+
+  const reports = async () =>
+    (await a.problems()).filter(({ code }) => code === 'container-port-gone').map(({ fix }) => fix);
+  await becomes('the advice', reports, ['Run "docker restart stuck".']);
+  await whyShows(b, `${stuck.address}:80`, {
+    conclusion: { code: 'address-closed', text: /of stuck on a / },
+  });
+  respond();
+  await becomes('the advice', reports, []);
+  await whyShows(b, `${stuck.address}:80`, { conclusion: { kind: 'works' } });
 });
 
 test('a sidecar, which has no endpoint or port, is inspected again after as many events as Docker buffers', async () => {
