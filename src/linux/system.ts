@@ -9,8 +9,8 @@ import { networkInterfaces } from 'node:os';
 import type { Ip } from '../lib/net/ip.ts';
 import { type Exec, exec } from './firewall/exec.ts';
 import { NftSession } from './firewall/nft/nft-session.ts';
+import { HOST_RULES, type RulesReader } from './firewall/read/rules-reader.ts';
 import { type RuleChanges, RulesetWatch } from './firewall/ruleset-watch.ts';
-import { hostExec } from './firewall/selective-exec.ts';
 import { advertiseAddress } from './icmp/neighbour-advertisement.ts';
 import { pingOnce } from './icmp/ping.ts';
 import { openProbeSocket, openUdpSender } from './icmp/probe-socket.ts';
@@ -79,6 +79,8 @@ export interface System {
 
   // The firewall
   readonly exec: Exec;
+  /** Reads all rules anew for each call. A running agent follows them with its firewall's reader instead. */
+  readonly firewallRules: RulesReader;
   readonly openNftSession: (onFailure: (reason: string) => void) => Public<NftSession>;
   readonly openRulesetWatch: () => RuleChanges;
   readonly openCounters: () => Public<NftablesCounters>;
@@ -138,7 +140,8 @@ export const LINUX: System = {
   removeAllFilters,
   openStampFilter: () => new StampFilter(),
 
-  exec: hostExec,
+  exec,
+  firewallRules: HOST_RULES,
   openNftSession: (onFailure) => new NftSession(exec, ['nft'], onFailure),
   openRulesetWatch: () => RulesetWatch.open(),
   openCounters: () => NftablesCounters.open(),

@@ -70,7 +70,8 @@ export const SERVICE_PARTS = [
 const FIREWALL_BASICS = [
   'dataplane/firewall/rules/',
   'lib/collections/immutable\\.ts$',
-  'linux/firewall/(hooks|interface-names|iptables/iptables-text|marks|nft/nft-(chains|compare|description|text))\\.ts$',
+  'linux/firewall/(hooks|interface-names|iptables/iptables-(text|variant)|marks|read/ruleset)\\.ts$',
+  'linux/firewall/nft/nft-(chains|compare|description|text)\\.ts$',
 ].join('|');
 /** Values, types and messages, which pure code may import from anywhere. */
 const VALUES =

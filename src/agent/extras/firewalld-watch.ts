@@ -14,7 +14,7 @@ import {
 import { strictProblems, usesNat } from '../../diagnose/host/strict-firewalld.ts';
 import { Worker } from '../../lib/async/worker.ts';
 import type { Exec } from '../../linux/firewall/exec.ts';
-import { parseNftListing } from '../../linux/firewall/nft/nft-chains.ts';
+import { RulesReader } from '../../linux/firewall/read/rules-reader.ts';
 import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
 import type { Catalog, Feature } from '../../services/catalog/catalog.ts';
 
@@ -24,7 +24,7 @@ const SETTLE_MS = 1_000;
 export interface FirewalldWatchOptions {
   readonly nodeId: NodeId;
   readonly exec: Exec;
-  readonly rules: Pick<RuleChanges, 'onChange' | 'hostState' | 'tables'>;
+  readonly rules: RuleChanges;
   readonly onChange: () => void;
   readonly onError: (error: unknown) => void;
 }
@@ -33,18 +33,18 @@ export class FirewalldWatch implements Feature {
   /** The setting as it was last read. It stays the same object until it changes. */
   current: StrictForwarding = NOT_STRICT;
   readonly #options: FirewalldWatchOptions;
-  readonly #reader: Worker;
+  readonly #reader: RulesReader;
+  readonly #worker: Worker;
   readonly #unsubscribe: () => void;
   /** The latest catalog; null while nothing on this host depends on the setting. */
   #catalog: Catalog | null = null;
-  /** The fingerprint of the rules from which `current` was read. */
-  #readState: string | null = null;
 
   constructor(options: FirewalldWatchOptions) {
     this.#options = options;
-    this.#reader = new Worker({ run: () => this.#read(), onError: options.onError });
+    this.#reader = new RulesReader(options.exec, options.rules);
+    this.#worker = new Worker({ run: () => this.#read(), onError: options.onError });
     this.#unsubscribe = options.rules.onChange(() => {
-      if (this.#catalog !== null) this.#reader.wake(SETTLE_MS);
+      if (this.#catalog !== null) this.#worker.wake(SETTLE_MS);
     });
   }
 
@@ -55,45 +55,25 @@ export class FirewalldWatch implements Feature {
   update(catalog: Catalog): void {
     const wasIdle = this.#catalog === null;
     this.#catalog = usesNat(catalog, this.#options.nodeId) ? catalog : null;
-    if (wasIdle && this.#catalog !== null) this.#reader.wake();
+    if (wasIdle && this.#catalog !== null) this.#worker.wake();
   }
 
   /** Resolves when `current` has all changes up to this call. */
   async catchUp(): Promise<void> {
-    if (this.#catalog !== null) await this.#reader.finish();
+    if (this.#catalog !== null) await this.#worker.finish();
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#unsubscribe();
-    await this.#reader.close();
+    await this.#worker.close();
   }
 
+  /** Reads the setting. A table that nft cannot list counts as not strict; the firewall reports that failure. */
   async #read(): Promise<void> {
-    const { rules, onChange } = this.#options;
-    const state = rules.hostState();
-    if (state === this.#readState) return;
-    const found = rules.tables().some(({ name }) => name === FIREWALLD_TABLE)
-      ? await this.#list()
-      : NOT_STRICT;
-    this.#readState = state;
+    const table = await this.#reader.nft.table('inet', FIREWALLD_TABLE);
+    const found = strictForwarding(table?.chains ?? []);
     if (isDeepStrictEqual(found, this.current)) return;
     this.current = found;
-    onChange();
-  }
-
-  /**
-   * Reads the setting from firewalld's table. A failure counts as not strict: the table may have gone meanwhile, and
-   * the firewall reports rules that cannot be read.
-   */
-  async #list(): Promise<StrictForwarding> {
-    const { code, stdout } = await this.#options.exec([
-      'nft',
-      '--terse',
-      'list',
-      'table',
-      'inet',
-      FIREWALLD_TABLE,
-    ]);
-    return code === 0 ? strictForwarding(parseNftListing(stdout).chains) : NOT_STRICT;
+    this.#options.onChange();
   }
 }

@@ -43,6 +43,6 @@ async function teardownNode(
   // options, or `teardown` would remove the file.
   if (!existsSync(files.subnetFileCopy)) await rm(files.options, { force: true });
   const { removed, stays } = await teardown({ ...options, dataDir, purge: false }, system, nodeId);
-  const hadChains = hasFlannelChains && (await removeFlannelRules(system.exec));
+  const hadChains = hasFlannelChains && (await removeFlannelRules(system.exec, system.firewallRules));
   return { removed: hadChains ? [...removed, "flannel's chains"] : removed, stays };
 }

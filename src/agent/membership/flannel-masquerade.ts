@@ -44,9 +44,9 @@ export async function withFlannelMasquerade(
  * `RuntimeDirectory=flannel` deletes that file when it stops.) Null if neither exists: missing rules prove nothing,
  * because flannel before 0.27 may have removed them on exit.
  */
-export async function didFlanneldMasquerade({ exec }: System, subnetFile: string): Promise<boolean | null> {
+export async function didFlanneldMasquerade(system: System, subnetFile: string): Promise<boolean | null> {
   const text = await readSubnetFile(subnetFile);
   const value = parseEnvFile(text ?? '').get('FLANNEL_IPMASQ');
   if (value !== undefined) return value.toLowerCase() === 'true';
-  return (await hasFlannelMasquerade(exec)) ? true : null;
+  return (await hasFlannelMasquerade(system.firewallRules)) ? true : null;
 }

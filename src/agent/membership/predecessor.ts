@@ -6,7 +6,6 @@
 import { predecessorOf, replaceHost, type Takeover } from '../../cluster/recovery/host-replacement.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
-import { ForeignTables } from '../../dataplane/firewall/drivers/foreign-tables.ts';
 import { readHostNat } from '../../services/ports/nat-watch.ts';
 import { clashesWith, clusterPorts, portUses, usesText } from '../../services/ports/port-uses.ts';
 import type { HostResources } from './host-resources.ts';
@@ -20,7 +19,7 @@ export async function takeOverByName(
   const { name, port, dnsName } = options;
   const predecessor = predecessorOf(state, { nodeId, name });
   if (predecessor === null) return null;
-  const nat = await readHostNat(new ForeignTables(system.exec, null), kernel);
+  const nat = await readHostNat(system.firewallRules, kernel);
   // No agent watches Docker yet, so the ports of containers are known only from their NAT rules.
   const uses = portUses({
     cluster: clusterPorts(state.config, port),

@@ -8,8 +8,7 @@ import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { createDirectory } from '../../lib/files/directory.ts';
 import { bridgeRanges } from '../../lib/net/bridges.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
-import { saveIptables } from '../../linux/firewall/iptables/iptables-save.ts';
-import { hostExec } from '../../linux/firewall/selective-exec.ts';
+import { HOST_RULES } from '../../linux/firewall/read/rules-reader.ts';
 import { AppliedCni, type CniRecord, PLAIN_PATH } from '../../runtime/cni/applied.ts';
 import {
   bridgeOfCni,
@@ -45,7 +44,7 @@ type ChosenRecord = CniRecord & { readonly network: CniNetwork };
 export async function printCniConfig(context: Context, options: CniOptions): Promise<void> {
   const subnets = subnetsOfOptions(options);
   // Only root can query iptables. For other users, the CNI plugins are left to choose their firewall backend.
-  const saved = await saveIptables(hostExec, 4).catch(() => null);
+  const saved = await HOST_RULES.iptables(4).catch(() => null);
   const document = cniConfig({ ...leaseOf(options), needsNftables: saved?.lacks === 'modules' });
   context.output.report({ document, text: JSON.stringify(document, null, 2) });
   await warnOfTakenSubnet(context, options, 'cni');

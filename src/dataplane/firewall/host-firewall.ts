@@ -20,10 +20,9 @@ import { NftTables } from '../../linux/firewall/nft/nft-tables.ts';
 import { withOldVerdictMaps } from '../../linux/firewall/nft/old-verdict-maps.ts';
 import { scopingExec } from '../../linux/firewall/nft/scoped-writes.ts';
 import { combine, type Outcome, updatedIf } from '../../linux/firewall/outcome.ts';
+import { RulesReader } from '../../linux/firewall/read/rules-reader.ts';
 import { retryPauseMs } from '../../linux/firewall/retry-pause.ts';
 import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
-import { selectiveExec, WITHOUT_SERVICES } from '../../linux/firewall/selective-exec.ts';
-import { cachingExec } from '../../linux/firewall/tool-cache.ts';
 import type { NftablesCounters } from '../../linux/netlink/firewall/nftables.ts';
 import { procSysctls, type Sysctls } from '../../linux/proc/sysctl.ts';
 import { broadcastArp } from '../../linux/sockets/arp.ts';
@@ -31,7 +30,6 @@ import { AlsoShared } from './drivers/also-shared.ts';
 import { Failures } from './drivers/failures.ts';
 import { FamilyDrivers } from './drivers/family-drivers.ts';
 import { ForeignCheck, type RouteLookup } from './drivers/foreign-check.ts';
-import { ForeignTables } from './drivers/foreign-tables.ts';
 import { Isolation } from './drivers/isolation.ts';
 import { KernelSettings } from './drivers/kernel-settings.ts';
 import { Records } from './drivers/records.ts';
@@ -90,6 +88,8 @@ interface HostFirewallOptions {
   readonly filtersDepartures?: boolean;
   /** Runs the tools; by default each as a new process in this network namespace. */
   readonly exec?: Exec;
+  /** Reads the rules of other programs; by default with `exec` and `watch`. */
+  readonly reader?: RulesReader;
   readonly sysctls?: Sysctls;
   readonly broadcastArp?: typeof broadcastArp;
 }
@@ -116,7 +116,8 @@ export class HostFirewall implements Firewall {
   readonly tables: NftTables;
   /** A second `NftTables`, for tables whose changes must not wait for changes to `tables`. */
   readonly urgentTables: NftTables;
-  readonly #foreignTables: ForeignTables;
+  /** Reads the rules of other programs. The agent's other parts share it, and so its cache. */
+  readonly reader: RulesReader;
   readonly #foreignCheck: ForeignCheck;
   readonly #settings: KernelSettings;
   readonly #watch: RuleChanges | null;
@@ -145,16 +146,16 @@ export class HostFirewall implements Firewall {
 
   constructor(options: HostFirewallOptions) {
     const { watch, bootFilters = null, filtersDepartures = false } = options;
-    const tools = withOldVerdictMaps(scopingExec(options.exec ?? exec, watch));
-    const run = watch === null ? tools : selectiveExec(cachingExec(tools, watch), watch, WITHOUT_SERVICES);
+    const run = withOldVerdictMaps(scopingExec(options.exec ?? exec, watch));
+    const reader = options.reader ?? new RulesReader(run, watch);
     const tables = new NftTables(run, watch, options.isPassive);
     this.tables = tables;
     this.urgentTables = new NftTables(run, watch, options.isPassive);
 
     const sysctls = options.sysctls ?? procSysctls;
     const lookup = options.lookup ?? (async () => null);
-    this.#foreignTables = new ForeignTables(run, watch);
-    this.#foreignCheck = new ForeignCheck(this.#foreignTables, sysctls, lookup);
+    this.reader = reader;
+    this.#foreignCheck = new ForeignCheck(reader, sysctls, lookup);
     const records = new Records(options.foundFile, sysctls);
     this.#settings = new KernelSettings(sysctls, records);
     this.#watch = watch;
@@ -164,8 +165,8 @@ export class HostFirewall implements Firewall {
 
     this.#isolation = new Isolation(tables, { sysctls, broadcastArp: options.broadcastArp ?? broadcastArp });
     this.#families = {
-      4: new FamilyDrivers(run, tables, 4, watch, this.#foreignTables),
-      6: new FamilyDrivers(run, tables, 6, watch, this.#foreignTables),
+      4: new FamilyDrivers(run, tables, reader, 4),
+      6: new FamilyDrivers(run, tables, reader, 6),
     };
     const subnetFilter = new SubnetFilter(this.#families, bootFilters);
     const parts = {
@@ -181,7 +182,7 @@ export class HostFirewall implements Firewall {
     this.#pass = new RulesPass({
       ...parts,
       exec: run,
-      watch,
+      reader,
       removal: this.#removal,
       adoptsFlannel: options.adoptsFlannel === true,
     });
@@ -261,7 +262,7 @@ export class HostFirewall implements Firewall {
   }
 
   readForeignRules(family: Family): Promise<Ruleset> {
-    return this.#enqueue(() => this.#foreignTables.read(family));
+    return this.#enqueue(() => this.reader.read(family));
   }
 
   checkedRules(family: Family): Ruleset | null {

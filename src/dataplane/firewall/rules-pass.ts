@@ -9,7 +9,7 @@ import type { BridgeRange } from '../../lib/net/bridges.ts';
 import type { Family } from '../../lib/net/ip.ts';
 import type { Exec } from '../../linux/firewall/exec.ts';
 import { combine, type Outcome, updatedIf } from '../../linux/firewall/outcome.ts';
-import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
+import type { RulesReader } from '../../linux/firewall/read/rules-reader.ts';
 import { isInUserNamespace } from '../../linux/proc/capabilities.ts';
 import { FORWARDING, type Sysctls } from '../../linux/proc/sysctl.ts';
 import { Failures } from './drivers/failures.ts';
@@ -31,7 +31,7 @@ import { keepBootFilters } from './standby/keeper.ts';
 
 interface PassParts {
   readonly exec: Exec;
-  readonly watch: RuleChanges | null;
+  readonly reader: RulesReader;
   readonly sysctls: Sysctls;
   readonly records: Records;
   readonly families: Readonly<Record<Family, FamilyDrivers>>;
@@ -130,10 +130,10 @@ export class RulesPass {
 
   /** Removes those of flannel's rules that the agent's have replaced. */
   async #removeFlannel(config: FirewallConfig, families: readonly Family[]): Promise<Outcome> {
-    const { exec, watch } = this.#parts;
-    if (!config.flannelRules) return updatedIf(await removeFlannelRules(exec, watch));
+    const { exec, reader } = this.#parts;
+    if (!config.flannelRules) return updatedIf(await removeFlannelRules(exec, reader));
     const areReplaced = families.every((f) => this.#parts.families[f].flannel.replacesTables);
-    return updatedIf(areReplaced && (await removeFlannelTables(exec, watch)));
+    return updatedIf(areReplaced && (await removeFlannelTables(exec, reader)));
   }
 
   async #applyFamily(

@@ -14,11 +14,10 @@ import {
   resolveAgentOptions,
 } from '../../config/agent-options.ts';
 import { readInitPeers } from '../../config/setup-record.ts';
-import { readRuleset } from '../../dataplane/firewall/drivers/read-ruleset.ts';
 import { deadline } from '../../lib/async/deadline.ts';
 import { orThrow } from '../../lib/errors.ts';
 import { programVersion } from '../../lib/program/version.ts';
-import { hostExec } from '../../linux/firewall/selective-exec.ts';
+import { HOST_RULES } from '../../linux/firewall/read/rules-reader.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
 import { isKernelLocked } from '../../linux/netlink/firewall/kernel-lock.ts';
 import { NetlinkKernel } from '../../linux/netlink/routing/kernel.ts';
@@ -64,7 +63,7 @@ export interface ReadOptions {
 }
 
 const FIREWALL_READER: FirewallReader = {
-  readRules: (family) => readRuleset(hostExec, family),
+  readRules: (family) => HOST_RULES.read(family),
   networkInterfaces,
 };
 

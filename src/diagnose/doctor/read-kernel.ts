@@ -8,12 +8,10 @@ import { isDeepStrictEqual } from 'node:util';
 import { type LeaseSnapshot, ownSubnets, subnetsOf } from '../../cluster/state/leases/lease.ts';
 import type { AgentOptions } from '../../config/agent-options.ts';
 import { type NetworkConfig, networkFamilies } from '../../config/network-config.ts';
-import { readRuleset } from '../../dataplane/firewall/drivers/read-ruleset.ts';
 import { Records } from '../../dataplane/firewall/drivers/records.ts';
 import { nativeChains, type Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
 import { findSourceNat } from '../../dataplane/firewall/inspection/find-source-nat.ts';
 import { EXTERNAL_HOST } from '../../dataplane/firewall/inspection/samples.ts';
-import { usedVariant } from '../../dataplane/firewall/rules/iptables/iptables-variant.ts';
 import { isNetworkBridge } from '../../dataplane/firewall/rules/networks/bridge-filter.ts';
 import { readInterfaceFacts } from '../../dataplane/interface/interface-facts.ts';
 import {
@@ -27,7 +25,8 @@ import { TsflannelError } from '../../lib/errors.ts';
 import { cidrBase } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import { type ChainTable, NO_CHAINS } from '../../linux/firewall/iptables/iptables-text.ts';
-import { hostExec } from '../../linux/firewall/selective-exec.ts';
+import { usedVariant } from '../../linux/firewall/iptables/iptables-variant.ts';
+import { HOST_RULES } from '../../linux/firewall/read/rules-reader.ts';
 import { KernelError } from '../../linux/kernel.ts';
 import { Ethtool } from '../../linux/netlink/devices/ethtool.ts';
 import { NetlinkKernel } from '../../linux/netlink/routing/kernel.ts';
@@ -121,10 +120,7 @@ async function selectedInterface(
 export async function readFirewall(runDir: string): Promise<Part<FirewallRecord>> {
   try {
     // On a host without IPv6 the tool may be missing or fail, and tsflannel has no IPv6 rules there.
-    const [four, six] = await Promise.all([
-      readRuleset(hostExec, 4),
-      readRuleset(hostExec, 6).catch(() => null),
-    ]);
+    const [four, six] = await Promise.all([HOST_RULES.read(4), HOST_RULES.read(6).catch(() => null)]);
     const turnedOn = await readTurnedOn(runDir);
 
     const iptables = [

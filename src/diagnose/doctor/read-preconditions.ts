@@ -13,9 +13,8 @@ import { readLastInterface } from '../../dataplane/interface/last-interface.ts';
 import { flannelNetwork, isFlannelDevice, NO_FLANNEL } from '../../dataplane/kernel/flannel.ts';
 import { networkConflicts, usedRanges } from '../../dataplane/kernel/network-conflicts.ts';
 import { TsflannelError, type UserError } from '../../lib/errors.ts';
-import { LIST_TABLES, output } from '../../linux/firewall/exec.ts';
-import { saveIptables } from '../../linux/firewall/iptables/iptables-save.ts';
-import { hostExec } from '../../linux/firewall/selective-exec.ts';
+import { exec, LIST_TABLES, output } from '../../linux/firewall/exec.ts';
+import { HOST_RULES } from '../../linux/firewall/read/rules-reader.ts';
 import { NetlinkKernel } from '../../linux/netlink/routing/kernel.ts';
 import { hasNetworkAdmin } from '../../linux/proc/capabilities.ts';
 import { engineCondition } from '../../runtime/engine/engine-socket.ts';
@@ -38,7 +37,7 @@ export async function readPreconditions(setup: PlannedSetup): Promise<Preconditi
   return {
     hasNetworkAdmin: await hasNetworkAdmin(),
     modules: { vxlan: await hasModule('vxlan'), wireguard: await hasModule('wireguard') },
-    nft: await toolFailure(output(hostExec, LIST_TABLES)),
+    nft: await toolFailure(output(exec, LIST_TABLES)),
     ...(await readIptables()),
     ports: await readPorts(kernel, setup),
     iface: await interfaceFailure(kernel, setup),
@@ -58,7 +57,7 @@ async function hasModule(name: string): Promise<boolean | null> {
 }
 
 async function readIptables(): Promise<Pick<PreconditionFacts, 'iptables' | 'iptablesLacks'>> {
-  const reading = saveIptables(hostExec, 4);
+  const reading = HOST_RULES.iptables(4);
   const failure = await toolFailure(reading);
   const lacks = failure === null ? (await reading).lacks : null;
   return { iptables: failure, ...(lacks && { iptablesLacks: lacks }) };

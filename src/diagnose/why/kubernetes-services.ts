@@ -4,7 +4,7 @@ import { hostCidr } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
 import { output } from '../../linux/firewall/exec.ts';
 import { rulesOf } from '../../linux/firewall/iptables/iptables-text.ts';
-import { KUBE_PROXY_TABLE, SERVICES_CHAIN } from '../../linux/firewall/kube-proxy.ts';
+import { hasProxyTable, KUBE_PROXY_TABLE, SERVICES_CHAIN } from '../../linux/firewall/kube-proxy.ts';
 import type { System } from '../../linux/system.ts';
 import { readRules } from './trace.ts';
 
@@ -25,7 +25,7 @@ export async function isKubernetesService(system: System, ip: Ip): Promise<boole
   const rules = tables.flatMap((table) => rulesOf(table, SERVICES_CHAIN));
   if (rules.some((rule) => rule.includes(`-d ${hostCidr(ip)} `))) return true;
 
-  if (!ruleset.nftables.some(({ table }) => table === KUBE_PROXY_TABLE)) return false;
+  if (!hasProxyTable(ruleset, ipFamily(ip))) return false;
   const found = await Promise.all(NFT_MAPS.map((map) => isInMap(system, map, ip)));
   return found.includes(true);
 }

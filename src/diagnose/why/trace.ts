@@ -12,7 +12,6 @@ import {
   type RpFilter,
   sendable,
 } from '../../api/why.ts';
-import { readRuleset } from '../../dataplane/firewall/drivers/read-ruleset.ts';
 import { evaluatePacket, type Hook, type Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
 import type { Packet } from '../../dataplane/firewall/inspection/packet-match.ts';
 import { TsflannelError } from '../../lib/errors.ts';
@@ -145,9 +144,9 @@ async function presenceOf(
   return state === 'answers' && echo.kind !== 'unsent' ? 'present' : 'unknown';
 }
 
-export async function readRules({ exec }: System, own: Ip): Promise<Ruleset | null> {
+export async function readRules({ firewallRules }: System, own: Ip): Promise<Ruleset | null> {
   try {
-    return await readRuleset(exec, ipFamily(own));
+    return await firewallRules.read(ipFamily(own));
   } catch (error) {
     if (error instanceof TsflannelError) return null;
     throw error;

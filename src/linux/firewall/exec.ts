@@ -79,7 +79,11 @@ async function readAll(stream: Readable | null): Promise<string> {
 
 /** The output of a tool that must succeed. */
 export async function output(run: Exec, argv: readonly string[], input?: string): Promise<string> {
-  const { code, stdout, stderr } = await run(argv, input);
+  return stdoutOf(argv, await run(argv, input));
+}
+
+/** The output of a tool that has run. Throws TsflannelError if it has failed. */
+export function stdoutOf(argv: readonly string[], { code, stdout, stderr }: ExecResult): string {
   if (code === 0) return stdout;
   throw new TsflannelError(
     userError(
@@ -127,12 +131,6 @@ export async function listTables(run: Exec): Promise<readonly string[]> {
 /** Has nft run a script, as one transaction. */
 export async function runNft(run: Exec, script: string): Promise<void> {
   await output(run, ['nft', '-f', '-'], script);
-}
-
-/** Has `iptables` or one of its variants make changes, as one transaction for each table. An empty input does nothing. */
-export async function runRestore(run: Exec, tool: string, input: string): Promise<void> {
-  // All users of iptables-legacy share one lock, for which we wait five seconds. iptables-nft has none.
-  if (input !== '') await output(run, [`${tool}-restore`, '--noflush', '--wait=5'], input);
 }
 
 function notRun(tool: string, cause: unknown): TsflannelError {

@@ -2,6 +2,9 @@
  * Recognises kube-proxy's table and chains by name. Their rules grow with the number of Services, and change with each
  * endpoint. Pure.
  */
+import type { Family } from '../../lib/net/ip.ts';
+import { FAMILY_WORDS } from './nft/nft-text.ts';
+import type { Ruleset } from './read/ruleset.ts';
 
 /** kube-proxy's table in its nftables mode. */
 export const KUBE_PROXY_TABLE = 'kube-proxy';
@@ -10,6 +13,15 @@ export const KUBE_PROXY_TABLE = 'kube-proxy';
  * chains of the Services.
  */
 export const SERVICES_CHAIN = 'KUBE-SERVICES';
+
+/** Whether kube-proxy runs in its nftables mode. Its table is not read once it is large. */
+export function hasProxyTable({ nftables, skippedTables = [] }: Ruleset, version: Family): boolean {
+  const { ip } = FAMILY_WORDS[version];
+  return (
+    skippedTables.includes(`${ip} ${KUBE_PROXY_TABLE}`) ||
+    nftables.some(({ family, table }) => family === ip && table === KUBE_PROXY_TABLE)
+  );
+}
 
 /** Whether a chain of the table `nat` only passes connections on to the endpoints of one Service. */
 export function leadsToEndpoints(chain: string): boolean {

@@ -6,7 +6,8 @@ import type { Family } from '../../lib/net/ip.ts';
 import { NetlinkError } from '../netlink/errors.ts';
 import { type LegacyTableInfo, LegacyTables } from '../netlink/firewall/legacy-tables.ts';
 import { MisprintedRules, type Misprints } from '../netlink/firewall/misprinted-rules.ts';
-import { NftablesGeneration, type TableInfo } from '../netlink/firewall/nftables.ts';
+import { NFPROTO, NftablesGeneration, type TableInfo } from '../netlink/firewall/nftables.ts';
+import { IPTABLES_TABLES } from './nft/nft-chains.ts';
 
 export interface TableIndex {
   tables(): readonly TableInfo[];
@@ -14,6 +15,13 @@ export interface TableIndex {
   /** The rules of a table that iptables-save misprints. `isOld` stands for iptables 1.8.7 or earlier. */
   misprints(family: Family, table: string, isOld: boolean): Promise<Misprints>;
 }
+
+/** The index for tools that run on another host or in another namespace. All tables then count as small. */
+export const NO_INDEX: TableIndex = {
+  tables: () => [],
+  legacyTables: () => [],
+  misprints: async () => new Map(),
+};
 
 /** The netlink sockets of `HOST_TABLES`. They stay open, because closing one waits for other programs' transactions. */
 let nftables: NftablesGeneration | undefined;
@@ -66,4 +74,17 @@ const SMALL_BYTES_MAX: number = 2 << 20;
 
 export function isLarge(table: TableInfo | LegacyTableInfo): boolean {
   return 'bytes' in table ? table.bytes > SMALL_BYTES_MAX : table.objects > SMALL_OBJECTS_MAX;
+}
+
+export function isLargeNat(table: TableInfo): boolean {
+  return (
+    table.name === 'nat' && (table.family === NFPROTO.ip || table.family === NFPROTO.ip6) && isLarge(table)
+  );
+}
+
+/** The tables of iptables-nft that the kernel has. */
+export function nftTablesOf(index: TableIndex, family: Family): readonly TableInfo[] {
+  return index
+    .tables()
+    .filter((table) => table.family === NFPROTO[family] && IPTABLES_TABLES.includes(table.name));
 }

@@ -3,12 +3,12 @@ import { isDeepStrictEqual } from 'node:util';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { involves, isTarget } from '../../cluster/state/ports/forwarded-ports.ts';
 import { type PortRange, rangesOverlap, targetRange } from '../../config/ports.ts';
-import { ForeignTables } from '../../dataplane/firewall/drivers/foreign-tables.ts';
 import { createGuard } from '../../lib/async/supervisor.ts';
 import { Worker } from '../../lib/async/worker.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { ipFamily } from '../../lib/net/ip.ts';
 import type { Exec } from '../../linux/firewall/exec.ts';
+import { RulesReader } from '../../linux/firewall/read/rules-reader.ts';
 import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
 import type { KernelEvent } from '../../linux/kernel.ts';
 import type { HostKernel } from '../../linux/system.ts';
@@ -18,7 +18,7 @@ import { exposureOf } from './nat-clients.ts';
 
 /**
  * The pause after a read, as a multiple of the read's duration, so that short reads use at most a tenth of the
- * time. `CpuBudget` is not used, because it would not count the up to four child processes of a read.
+ * time. `CpuBudget` is not used, because it would not count the child processes of a read.
  */
 const PAUSE_FACTOR = 9;
 /** The longest pause, so that a conflict is noticed by then however long a read takes. */
@@ -34,11 +34,8 @@ export interface NatWatchOptions {
 }
 
 /** Reads the host's NAT rules once. Unreadable rules count as no NAT; the firewall reports that failure. */
-export async function readHostNat(
-  tables: ForeignTables,
-  kernel: NatWatchOptions['kernel'],
-): Promise<HostNat> {
-  return readRules(tables, await readNetwork(kernel), []);
+export async function readHostNat(reader: RulesReader, kernel: NatWatchOptions['kernel']): Promise<HostNat> {
+  return readRules(reader, await readNetwork(kernel), []);
 }
 
 async function readNetwork(kernel: NatWatchOptions['kernel']): Promise<NatNetwork> {
@@ -53,12 +50,12 @@ function mayChangeNetwork(event: KernelEvent): boolean {
 }
 
 async function readRules(
-  tables: ForeignTables,
+  reader: RulesReader,
   network: NatNetwork,
   published: readonly PortRange[],
 ): Promise<HostNat> {
   try {
-    return hostNat(await tables.read(4), network, published);
+    return hostNat(await reader.read(4), network, published);
   } catch (error) {
     if (error instanceof TsflannelError) return NO_NAT;
     throw error;
@@ -69,9 +66,9 @@ export class NatWatch implements Feature {
   readonly problems: Feature['problems'] = [];
   current: HostNat = NO_NAT;
   readonly #options: NatWatchOptions;
-  readonly #tables: ForeignTables;
   readonly #guard = createGuard();
-  readonly #reader: Worker;
+  readonly #reader: RulesReader;
+  readonly #worker: Worker;
   readonly #unsubscribes: readonly (() => void)[];
   /**
    * The published ports of local containers to which forwarded ports lead. Null while the host is neither an entry
@@ -88,8 +85,8 @@ export class NatWatch implements Feature {
 
   constructor(options: NatWatchOptions) {
     this.#options = options;
-    this.#tables = new ForeignTables(options.exec, options.rules);
-    this.#reader = new Worker({ run: () => this.#read(), onError: options.onError });
+    this.#reader = new RulesReader(options.exec, options.rules).withServices();
+    this.#worker = new Worker({ run: () => this.#read(), onError: options.onError });
     this.#unsubscribes = [
       options.rules.onChange(() => this.#guard(() => this.#readSoon())),
       options.kernel.onEvent((event) => {
@@ -113,24 +110,24 @@ export class NatWatch implements Feature {
 
   /** Resolves when the rules have been read at least once since this host became an entry or a target. */
   async awaitFirstRead(): Promise<void> {
-    if (this.#published !== null && this.#inputs === null) await this.#reader.finish();
+    if (this.#published !== null && this.#inputs === null) await this.#worker.finish();
   }
 
   /** Resolves when `current` has all changes up to this call. */
   async catchUp(): Promise<void> {
-    if (this.#isBehind()) await this.#reader.finish();
+    if (this.#isBehind()) await this.#worker.finish();
   }
 
   /**
    * Reads the NAT rules now, even on a host that is neither an entry nor a target. Leaves `current` alone.
    */
   readOnce(): Promise<HostNat> {
-    return readHostNat(this.#tables, this.#options.kernel);
+    return readHostNat(this.#reader, this.#options.kernel);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     for (const unsubscribe of this.#unsubscribes) unsubscribe();
-    await this.#reader.close();
+    await this.#worker.close();
   }
 
   #presentInputs(): readonly unknown[] | null {
@@ -144,7 +141,7 @@ export class NatWatch implements Feature {
   }
 
   #readSoon(): void {
-    if (this.#isBehind()) this.#reader.wake(Math.max(0, this.#readNotBeforeMs - performance.now()));
+    if (this.#isBehind()) this.#worker.wake(Math.max(0, this.#readNotBeforeMs - performance.now()));
   }
 
   async #read(): Promise<void> {
@@ -169,7 +166,7 @@ export class NatWatch implements Feature {
       const network = published && (await readNetwork(this.#options.kernel));
       // Skip reading the rules if nothing has changed. Most kernel events only renew an address.
       if (isDeepStrictEqual([inputs, network], [this.#inputs, this.#network])) return this.current;
-      const nat = published && network ? await readRules(this.#tables, network, published) : NO_NAT;
+      const nat = published && network ? await readRules(this.#reader, network, published) : NO_NAT;
       this.#inputs = inputs;
       this.#network = network;
       return nat;

@@ -10,9 +10,9 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import type { Problem } from '../../../src/api/status.ts';
 import { ForeignCheck } from '../../../src/dataplane/firewall/drivers/foreign-check.ts';
-import { ForeignTables } from '../../../src/dataplane/firewall/drivers/foreign-tables.ts';
 import type { HostFirewall } from '../../../src/dataplane/firewall/host-firewall.ts';
 import { FAMILIES } from '../../../src/lib/net/ip.ts';
+import { RulesReader } from '../../../src/linux/firewall/read/rules-reader.ts';
 import { FORWARDING } from '../../../src/linux/proc/sysctl.ts';
 import { cniConfig } from '../../../src/runtime/cni/config.ts';
 import { becomes } from '../../support/eventually.ts';
@@ -98,7 +98,7 @@ describe('a CNI bridge behind a firewall, at first with the FORWARD policy DROP'
   /** What `status` reports about foreign rules, without its wait for the rules to settle. */
   async function problems(): Promise<readonly Problem[]> {
     const check = new ForeignCheck(
-      new ForeignTables(toolsOf(host, 'nft'), null),
+      new RulesReader(toolsOf(host, 'nft'), null),
       sysctlsOf(host),
       async () => ({ iface: 'eth0' }),
     );

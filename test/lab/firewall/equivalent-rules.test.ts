@@ -4,7 +4,6 @@ import { describe, expect, test } from 'vitest';
 import { rangeText } from '../../../src/config/ports.ts';
 import { evaluatePacket, type Ruleset } from '../../../src/dataplane/firewall/inspection/evaluator.ts';
 import type { Packet } from '../../../src/dataplane/firewall/inspection/packet-match.ts';
-import { parseRuleset } from '../../../src/dataplane/firewall/inspection/ruleset.ts';
 import { ipFamily, toIp } from '../../../src/lib/net/ip.ts';
 import { IPTABLES } from '../../../src/linux/firewall/iptables/iptables-text.ts';
 import { natPorts } from '../../../src/services/ports/nat-ports.ts';
@@ -12,6 +11,7 @@ import { DEBIAN_RELEASES, writeTools } from '../../support/lab/firewall-tools.ts
 import { runTool } from '../../support/lab/lab-firewall.ts';
 import type { Namespace } from '../../support/lab/namespace.ts';
 import { useLab } from '../../support/lab/use-lab.ts';
+import { parseRuleset } from '../../support/samples/parse-ruleset.ts';
 
 const OWN = toIp('203.0.113.10');
 const IPV6 = { src: toIp('fd00:1::2'), dst: toIp('fd00:2::2') };

@@ -1,11 +1,10 @@
 /** Repeated reads of other programs' rules on a real kernel. */
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
-import { ForeignTables } from '../../../src/dataplane/firewall/drivers/foreign-tables.ts';
 import { evaluatePacket } from '../../../src/dataplane/firewall/inspection/evaluator.ts';
 import type { Packet } from '../../../src/dataplane/firewall/inspection/packet-match.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
+import { RulesReader } from '../../../src/linux/firewall/read/rules-reader.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
-import { cachingExec } from '../../../src/linux/firewall/tool-cache.ts';
 import { DEBIAN_RELEASES, writeTools } from '../../support/lab/firewall-tools.ts';
 import { inNamespace } from '../../support/lab/in-namespace.ts';
 import type { Lab } from '../../support/lab/lab.ts';
@@ -42,12 +41,12 @@ describe.each(DEBIAN_RELEASES)('with the tools of %s', (release) => {
     const watch = inNamespace(host.netns, () => RulesetWatch.open());
     onTestFinished(() => watch.close());
     const exec = vi.fn(toolsOf(host, variant));
-    const tables = new ForeignTables(cachingExec(exec, watch), watch);
+    const reader = new RulesReader(exec, watch);
 
     return async (command: string) => {
       await runTool(host, command);
       exec.mockClear();
-      const { rule } = evaluatePacket(await tables.read(4), ['prerouting', 'forward'], PACKET);
+      const { rule } = evaluatePacket(await reader.read(4), ['prerouting', 'forward'], PACKET);
       const listings = exec.mock.calls
         .map(([argv]) => argv.join(' '))
         .filter((call) => /-save|list/.test(call));
@@ -68,7 +67,7 @@ describe.each(DEBIAN_RELEASES)('with the tools of %s', (release) => {
       await readAfter('nft table ip bans { chain f { type filter hook forward priority 0; drop; }; }'),
     ).toEqual({
       rule: 'nft ip bans: drop',
-      listings: ['nft --terse list table ip bans'],
+      listings: ['nft --terse list ruleset arp; list table ip bans'],
     });
     expect(await readAfter('nft delete table ip bans')).toEqual({ rule: null, listings: [] });
   });

@@ -4,7 +4,6 @@
  */
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { readRuleset } from '../../../src/dataplane/firewall/drivers/read-ruleset.ts';
 import { HostFirewall } from '../../../src/dataplane/firewall/host-firewall.ts';
 import { evaluatePacket } from '../../../src/dataplane/firewall/inspection/evaluator.ts';
 import { foreignDrops } from '../../../src/dataplane/firewall/inspection/foreign-drop.ts';
@@ -12,6 +11,7 @@ import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/confi
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { type Exec, exec } from '../../../src/linux/firewall/exec.ts';
+import { RulesReader } from '../../../src/linux/firewall/read/rules-reader.ts';
 import { FORWARDING } from '../../../src/linux/proc/sysctl.ts';
 import type { Host } from '../../support/lab/lab.ts';
 import {
@@ -203,7 +203,7 @@ describe.concurrent("beside the administrator's own iptables rules on a kernel w
 });
 
 async function problemsOf(host: Host, lack: Lack, config: FirewallConfig): Promise<readonly unknown[]> {
-  const rules = await readRuleset(toolsWithout(host, lack), 4);
+  const rules = await new RulesReader(toolsWithout(host, lack), null).read(4);
   return config.families.flatMap((family) => foreignDrops(rules, config, family));
 }
 
@@ -237,7 +237,7 @@ test.concurrent('beside a Docker that uses iptables-legacy, a native table is st
   await nft(host, DROPPING_TABLE);
   await runTool(host, 'iptables-legacy --wait -N DOCKER');
 
-  expect((await readRuleset(toolsOf(host, 'nft'), 4)).lacks).toBeUndefined();
+  expect((await new RulesReader(toolsOf(host, 'nft'), null).read(4)).lacks).toBeUndefined();
   expect(await problemsOf(host, 'nothing', config)).toMatchObject([{ code: 'forwarding-blocked' }]);
 });
 
@@ -276,7 +276,7 @@ test.concurrent('forwarding stays off while the table of the routing filter is r
 test.concurrent('the evaluator of why and doctor quotes the drop of the routing table', async () => {
   const { host, lan1, lan2 } = await twoLans();
   await start(host, 'program');
-  const rules = await readRuleset(toolsWithout(host, 'program'), 4);
+  const rules = await new RulesReader(toolsWithout(host, 'program'), null).read(4);
   const verdictTo = (dst: string) =>
     evaluatePacket(rules, ['forward'], {
       ...{ src: toIp(lan1.address[4]), dst: toIp(dst), in: 'eth1', out: 'lan2' },

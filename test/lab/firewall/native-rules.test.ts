@@ -1,13 +1,13 @@
 /** Native nftables rules in the tables of iptables, which iptables-save misprints or cannot parse. */
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { readRuleset } from '../../../src/dataplane/firewall/drivers/read-ruleset.ts';
 import { evaluatePacket } from '../../../src/dataplane/firewall/inspection/evaluator.ts';
 import type { Packet } from '../../../src/dataplane/firewall/inspection/packet-match.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import { type Exec, output, runRestore } from '../../../src/linux/firewall/exec.ts';
-import { transaction } from '../../../src/linux/firewall/iptables/iptables-text.ts';
+import type { Exec } from '../../../src/linux/firewall/exec.ts';
+import { NO_CHAINS, rulesOf, transaction } from '../../../src/linux/firewall/iptables/iptables-text.ts';
+import { runRestore } from '../../../src/linux/firewall/iptables/iptables-tool.ts';
+import { RulesReader } from '../../../src/linux/firewall/read/rules-reader.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
-import { selectiveExec, WITHOUT_SERVICES } from '../../../src/linux/firewall/selective-exec.ts';
 import { DEBIAN_RELEASES, writeTools } from '../../support/lab/firewall-tools.ts';
 import { inNamespace } from '../../support/lab/in-namespace.ts';
 import type { Lab } from '../../support/lab/lab.ts';
@@ -46,6 +46,12 @@ const VERDICTS = {
   'tcp dport 22 tcp flags & (syn | ack) != syn drop; iifname wg0 drop': 'drop',
 };
 
+/** The rules of FORWARD in the default variant of iptables. */
+async function forwardRules(reader: RulesReader): Promise<readonly string[]> {
+  const filter = (await reader.iptables(4)).tables.get('filter') ?? NO_CHAINS;
+  return rulesOf(filter, 'FORWARD').map((rule) => rule.slice('-A FORWARD '.length));
+}
+
 let lab: Lab;
 let hosts = 0;
 useLab(async (built) => {
@@ -65,23 +71,22 @@ describe.each(DEBIAN_RELEASES)('with the tools of %s', (release) => {
         host,
         `nft flush ruleset; table ip filter { set admins { type ipv4_addr; }; chain DOCKER { }; chain FORWARD { type filter hook forward priority 0; ${rules}; }; }`,
       );
-    return { host, watch, load, run: selectiveExec(toolsOf(host, variant), watch, WITHOUT_SERVICES) };
+    const run = toolsOf(host, variant);
+    return { host, watch, load, run, reader: new RulesReader(run, watch) };
   }
 
   test('a native rule is evaluated as nft lists it', async () => {
-    const { load, run } = await createHost();
+    const { load, reader } = await createHost();
     for (const [rules, verdict] of Object.entries(VERDICTS)) {
       await load(rules);
-      expect
-        .soft(evaluatePacket(await readRuleset(run, 4), ['forward'], PACKET).verdict, rules)
-        .toBe(verdict);
+      expect.soft(evaluatePacket(await reader.read(4), ['forward'], PACKET).verdict, rules).toBe(verdict);
     }
   });
 
   test("a negated test of ICMP's type stays negated, and an interface's index keeps its name", async () => {
-    const { load, run } = await createHost();
+    const { load, reader } = await createHost();
     await load('icmp type != echo-request drop; icmp type echo-reply drop; iif lo accept');
-    expect((await output(run, ['iptables-save'])).match(/(?<=^-A FORWARD ).*/gm)).toEqual([
+    expect(await forwardRules(reader)).toEqual([
       '-m nft --nft "icmp type != echo-request" -j DROP',
       '-p icmp -m icmp --icmp-type 0 -j DROP',
       '-i lo -j ACCEPT',
@@ -102,8 +107,7 @@ describe.each(DEBIAN_RELEASES)('with the tools of %s', (release) => {
       'tcp dport 80 accept; meta mark 1 accept; ip ttl 1 accept; iifname a ip saddr 10.0.0.0/8 drop',
     );
 
-    const saved = await output(selectiveExec(asOld, watch, WITHOUT_SERVICES), ['iptables-save']);
-    expect(saved.match(/(?<=^-A FORWARD ).*/gm)).toEqual([
+    expect(await forwardRules(new RulesReader(asOld, watch))).toEqual([
       '-p tcp -m tcp --dport 80 -j ACCEPT',
       '-m nft --nft "meta mark 0x00000001" -j ACCEPT',
       '-m nft --nft "ip ttl 1" -j ACCEPT',
@@ -137,16 +141,16 @@ describe.each(DEBIAN_RELEASES)('with the tools of %s', (release) => {
   });
 
   test('a native rule does not replace the rule of iptables-legacy in the same place', async () => {
-    const { host, load, run } = await createHost('legacy');
+    const { host, load, reader } = await createHost('legacy');
     await load('ip saddr @admins accept');
     await runTool(host, 'iptables-legacy --wait -A FORWARD -j DROP');
-    expect(await output(run, ['iptables-save'])).toContain('-A FORWARD -j DROP');
+    expect(await forwardRules(reader)).toEqual(['-j DROP']);
   });
 
   test.each(['ether saddr 02:00:00:00:00:01', 'tcp flags != syn'])(
     'jumps behind the native test "%s" are moved',
     async (native) => {
-      const { load, run } = await createHost();
+      const { load, run, reader } = await createHost();
       await load(`${native} jump DOCKER; jump DOCKER; jump DOCKER; iifname a drop`);
       await runRestore(
         run,
@@ -156,7 +160,7 @@ describe.each(DEBIAN_RELEASES)('with the tools of %s', (release) => {
           ['-D', '-D', '-A'].map((verb) => `${verb} FORWARD -j DOCKER`),
         ),
       );
-      expect((await output(run, ['iptables-save'])).match(/(?<=^-A FORWARD ).*/gm)).toEqual([
+      expect(await forwardRules(reader)).toEqual([
         `-m nft --nft "${native}" -j DOCKER`,
         '-i a -j DROP',
         '-j DOCKER',

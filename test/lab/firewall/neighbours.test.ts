@@ -1,12 +1,11 @@
 /** The firewall on a real kernel, beside other programs' rules that are many, that keep changing, or that crash its nft. */
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { removeFlannelRules } from '../../../src/dataplane/firewall/drivers/flannel-leftovers.ts';
-import { ForeignTables } from '../../../src/dataplane/firewall/drivers/foreign-tables.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { type Exec, isCrash } from '../../../src/linux/firewall/exec.ts';
 import { growingSet } from '../../../src/linux/firewall/nft/nft-text.ts';
+import { RulesReader } from '../../../src/linux/firewall/read/rules-reader.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
-import { selectiveExec, WITHOUT_ENDPOINTS } from '../../../src/linux/firewall/selective-exec.ts';
 import { exposureOf } from '../../../src/services/ports/nat-clients.ts';
 import { natPorts } from '../../../src/services/ports/nat-ports.ts';
 import { becomes, passes } from '../../support/eventually.ts';
@@ -74,8 +73,8 @@ function observedFirewall(host: Host, onFinished = onTestFinished) {
       throw error;
     }
   };
-  const foreign = new ForeignTables(selectiveExec(tools, watch, WITHOUT_ENDPOINTS), watch);
-  return { ...firewallOn(host, 'nft', watch, null, tools), watch, seen, foreign };
+  const agent = firewallOn(host, 'nft', watch, null, tools);
+  return { ...agent, watch, seen, foreign: agent.firewall.reader.withServices() };
 }
 
 const newestNft = (host: Host, script: string): Promise<string> =>
@@ -188,7 +187,8 @@ test("beside a large table nat, flannel's chain without its jump keeps foreign r
   expect(await nat('-S POSTROUTING')).toContain('FLANNEL-POSTRTG');
 
   await nat('-F POSTROUTING');
-  await removeFlannelRules(selectiveExec(toolsOf(host, 'nft'), watch, WITHOUT_ENDPOINTS));
+  const tools = toolsOf(host, 'nft');
+  await removeFlannelRules(tools, new RulesReader(tools, null, { index: watch }));
   expect((await nat('-S')).match(/.*FLANNEL.*/g)).toBeNull();
 });
 

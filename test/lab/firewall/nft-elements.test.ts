@@ -11,7 +11,6 @@ import { NftSession } from '../../../src/linux/firewall/nft/nft-session.ts';
 import { NftTables, type TableClaim } from '../../../src/linux/firewall/nft/nft-tables.ts';
 import { tableText } from '../../../src/linux/firewall/nft/nft-text.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
-import { cachingExec } from '../../../src/linux/firewall/tool-cache.ts';
 import { inNamespace } from '../../support/lab/in-namespace.ts';
 import { toolsOf } from '../../support/lab/lab-firewall.ts';
 import type { Namespace } from '../../support/lab/namespace.ts';
@@ -93,7 +92,7 @@ describe.each([
       replaced.push(...(/^delete table \S+ (\S+)$/m.exec(input ?? '')?.slice(1) ?? []));
       return session.exec(argv, input);
     };
-    const owner = new NftTables(cachingExec(run, watch), watch);
+    const owner = new NftTables(run, watch);
     claims = new Map(NAMES.map((name) => [name, owner.claim(name, [ip])]));
   }
 

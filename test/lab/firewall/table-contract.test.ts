@@ -19,7 +19,6 @@ import { NftSession } from '../../../src/linux/firewall/nft/nft-session.ts';
 import { NftTables } from '../../../src/linux/firewall/nft/nft-tables.ts';
 import { tableText } from '../../../src/linux/firewall/nft/nft-text.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
-import { cachingExec } from '../../../src/linux/firewall/tool-cache.ts';
 import { LINUX } from '../../../src/linux/system.ts';
 import { descriptorStore } from '../../../src/linux/systemd/descriptor-store.ts';
 import { Balancer } from '../../../src/services/addresses/balancer.ts';
@@ -201,7 +200,7 @@ function startAgent(...names: readonly TableName[]) {
     const isRefused = input?.includes(` ${refusedTable} {`);
     return isRefused ? { code: 1, stdout: '', stderr: REFUSAL } : await session.exec(argv, input);
   };
-  const tables = new NftTables(cachingExec(run, watch), watch);
+  const tables = new NftTables(run, watch);
   cleanup.add(tables.keepRepaired());
   const writers = names.map((name) => cleanup.add(createWriter(name, tables)));
   return {

@@ -9,7 +9,6 @@ import { NftSession } from '../../../src/linux/firewall/nft/nft-session.ts';
 import { NftTables } from '../../../src/linux/firewall/nft/nft-tables.ts';
 import { hashSet } from '../../../src/linux/firewall/nft/nft-text.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
-import { cachingExec } from '../../../src/linux/firewall/tool-cache.ts';
 import { eventually } from '../../support/eventually.ts';
 import { inNamespace } from '../../support/lab/in-namespace.ts';
 import { toolsOf } from '../../support/lab/lab-firewall.ts';
@@ -71,7 +70,7 @@ function start(): NftTables {
     meanwhile = null;
     return result;
   };
-  const tables = new NftTables(cachingExec(run, watch), watch);
+  const tables = new NftTables(run, watch);
   const repairs = tables.keepRepaired();
   onTestFinished(async () => {
     await repairs.close();

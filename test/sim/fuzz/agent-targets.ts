@@ -263,7 +263,7 @@ const FILE_TARGETS: readonly Target[] = [
 const HOST_TARGETS: readonly Target[] = [
   ofText('iptables-save', IPTABLES, parseTables),
   ofText('ruleset of nft', NFT, parseNftRuleset),
-  ofText("Docker's nftables table", NFT, parseDockerBridges),
+  ofText("Docker's nftables table", NFT, (text) => parseDockerBridges(parseNftRuleset(text))),
   ofText('networkd.conf', ['[Network]\nManageForeignRoutes=no\n# x\n'], parseSections),
   ofText(
     'ipset of firewalld',

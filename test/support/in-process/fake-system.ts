@@ -7,6 +7,7 @@ import { dirname, join } from 'node:path';
 import type { PortRange } from '../../../src/config/ports.ts';
 import { type Family, type Ip, ipFamily, isLoopback } from '../../../src/lib/net/ip.ts';
 import type { Exec } from '../../../src/linux/firewall/exec.ts';
+import { RulesReader } from '../../../src/linux/firewall/read/rules-reader.ts';
 import { ECHO_REPLY } from '../../../src/linux/icmp/echo.ts';
 import type { ConntrackEntry } from '../../../src/linux/netlink/conntrack/conntrack.ts';
 import type { FoundNeighbour } from '../../../src/linux/netlink/routing/forwarding-lookup.ts';
@@ -146,6 +147,7 @@ export class FakeSystem implements System, Machine {
     if (tool.endsWith('-restore')) return iptables.restore(input);
     return { code: 0, stdout: tool.includes('-legacy') ? '' : iptables.text, stderr: '' };
   };
+  firewallRules: RulesReader = new RulesReader((argv, input) => this.exec(argv, input), null);
   openNftSession: System['openNftSession'] = () => ({
     exec: (argv, input) => this.exec(argv, input),
     close: () => undefined,

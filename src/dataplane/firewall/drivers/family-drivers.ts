@@ -8,7 +8,7 @@ import { type Exec, LIST_TABLES, output } from '../../../linux/firewall/exec.ts'
 import type { NftChain } from '../../../linux/firewall/nft/nft-chains.ts';
 import type { NftTables, TableClaim } from '../../../linux/firewall/nft/nft-tables.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft/nft-text.ts';
-import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
+import type { RulesReader } from '../../../linux/firewall/read/rules-reader.ts';
 import { assumeDockerBridges, DOCKER_TABLE, parseDockerBridges } from '../inspection/docker-nftables.ts';
 import type { FirewallEngine } from '../rules/config.ts';
 import { type DockerBridges, type KernelRules, NO_RULES } from '../rules/foreign/kernel-rules.ts';
@@ -19,7 +19,6 @@ import { TRAFFIC_TABLE } from '../rules/traffic-table.ts';
 import type { Failures } from './failures.ts';
 import { openedByPolicy } from './firewalld.ts';
 import { FlannelKeeper } from './flannel-keeper.ts';
-import type { ForeignTables } from './foreign-tables.ts';
 import { Iptables } from './iptables.ts';
 import { isWorking, ProtectingTable } from './protecting-table.ts';
 import { readSourceNat } from './read-source-nat.ts';
@@ -33,32 +32,22 @@ export class FamilyDrivers {
   readonly flannel: FlannelKeeper;
   readonly iptables: Iptables;
   readonly #exec: Exec;
-  readonly #nftables: NftTables;
-  readonly #watch: RuleChanges | null;
-  readonly #foreignTables: ForeignTables;
+  readonly #reader: RulesReader;
   #lastRead: KernelRules = NO_RULES;
   #nativeChains: readonly NftChain[] | null = null;
 
-  constructor(
-    exec: Exec,
-    tables: NftTables,
-    family: Family,
-    watch: RuleChanges | null,
-    foreignTables: ForeignTables,
-  ) {
+  constructor(exec: Exec, tables: NftTables, reader: RulesReader, family: Family) {
     const { ip } = FAMILY_WORDS[family];
     this.family = family;
     this.#exec = exec;
-    this.#nftables = tables;
-    this.#watch = watch;
-    this.#foreignTables = foreignTables;
+    this.#reader = reader;
 
     this.main = new ProtectingTable(tables, ip, NFT_TABLE);
     this.traffic = tables.claim(TRAFFIC_TABLE, [ip]);
     this.relay = tables.claim(RELAY_TABLE, [ip]);
     this.routing = tables.claim(ROUTING_TABLE, [ip]);
-    this.flannel = new FlannelKeeper(exec, family, watch);
-    this.iptables = new Iptables(exec, family, watch);
+    this.flannel = new FlannelKeeper(exec, reader, family);
+    this.iptables = new Iptables(exec, reader, family);
   }
 
   /** The result of the last `read` that succeeded; NO_RULES before the first. */
@@ -91,15 +80,9 @@ export class FamilyDrivers {
     const [tables, docker, opened] = await Promise.all([
       this.iptables.read(),
       readsNftables ? this.#readDockerBridges() : null,
-      openedByPolicy(this.#exec),
+      openedByPolicy(this.#reader),
     ]);
-    const sourceNat = await readSourceNat(
-      this.#exec,
-      this.#watch,
-      this.family,
-      tables,
-      this.#lastRead.sourceNat,
-    );
+    const sourceNat = await readSourceNat(this.#reader, this.family, tables, this.#lastRead.sourceNat);
     this.#lastRead = { tables, docker, opened, sourceNat };
     return this.#lastRead;
   }
@@ -110,7 +93,7 @@ export class FamilyDrivers {
    */
   async readNativeChains(failures: Failures): Promise<readonly NftChain[] | null> {
     try {
-      this.#nativeChains = (await this.#foreignTables.read(this.family)).nftables;
+      this.#nativeChains = (await this.#reader.read(this.family)).nftables;
     } catch (error) {
       failures.add(
         "Cannot read this host's firewall rules, so clients that use it as a gateway may not reach remote containers",
@@ -122,10 +105,8 @@ export class FamilyDrivers {
 
   async #readDockerBridges(): Promise<DockerBridges | null> {
     const { ip } = FAMILY_WORDS[this.family];
-    const table = await this.#nftables.list(ip, DOCKER_TABLE);
-    if (table !== '') return parseDockerBridges(table ?? '');
-    // Fall back to the chain names, which nft can still list even if it crashes on the table's sets.
-    const chainList = await output(this.#exec, ['nft', 'list', 'chains', ip]);
-    return assumeDockerBridges(chainList, this.#lastRead.docker?.acceptMark ?? null);
+    const table = await this.#reader.nft.table(ip, DOCKER_TABLE);
+    if (table === null || table.unlisted.length === 0) return parseDockerBridges(table?.chains ?? []);
+    return assumeDockerBridges(await this.#reader.nft.chains(ip), this.#lastRead.docker?.acceptMark ?? null);
   }
 }

@@ -5,10 +5,9 @@
  * cluster.
  */
 import { lstatSync } from 'node:fs';
-import { type Exec, isCrash } from '../../../linux/firewall/exec.ts';
-import { terseListing } from '../../../linux/firewall/nft/nft-text.ts';
+import type { RulesReader } from '../../../linux/firewall/read/rules-reader.ts';
 import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
-import { POLICY_NAME, policyChain } from '../rules/foreign/firewalld-policy.ts';
+import { FIREWALLD_TABLE, POLICY_NAME, policyChain } from '../rules/foreign/firewalld-policy.ts';
 
 /**
  * A dangling link that systemd keeps while firewalld runs. Our container sees it, because it mounts the
@@ -17,14 +16,12 @@ import { POLICY_NAME, policyChain } from '../rules/foreign/firewalld-policy.ts';
 const RUNNING_MARKER = '/run/systemd/units/invocation:firewalld.service';
 
 /** The bridges that our firewalld policy opens to any sender; empty if the policy is not in force. */
-export async function openedByPolicy(run: Exec): Promise<readonly string[]> {
+export async function openedByPolicy(reader: RulesReader): Promise<readonly string[]> {
   if (lstatSync(RUNNING_MARKER, { throwIfNoEntry: false }) === undefined) return [];
-  try {
-    const { code } = await run(['nft', '--terse', terseListing('inet firewalld', policyChain(POLICY_NAME))]);
-    return code === 0 ? DOCKER_BRIDGES : [];
-  } catch (error) {
-    // The policy may be in force, so the bridges need their filter.
-    if (isCrash(error)) return DOCKER_BRIDGES;
-    throw error;
-  }
+  const table = await reader.nft.table('inet', FIREWALLD_TABLE);
+  if (table === null) return [];
+  // If nft cannot list the table, the policy may be in force, so the bridges need their filter.
+  const mayBeOpen =
+    table.unlisted.length > 0 || table.chains.some(({ name }) => name === policyChain(POLICY_NAME));
+  return mayBeOpen ? DOCKER_BRIDGES : [];
 }

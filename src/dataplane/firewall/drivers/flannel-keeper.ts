@@ -6,30 +6,30 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import type { Family } from '../../../lib/net/ip.ts';
-import { type Exec, runRestore } from '../../../linux/firewall/exec.ts';
+import type { Exec } from '../../../linux/firewall/exec.ts';
 import type { ChainTable } from '../../../linux/firewall/iptables/iptables-text.ts';
-import { listNatChain } from '../../../linux/firewall/iptables/selective-iptables.ts';
 import { type Outcome, updatedIf } from '../../../linux/firewall/outcome.ts';
-import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
+import type { RulesReader } from '../../../linux/firewall/read/rules-reader.ts';
 import type { FirewallConfig, FirewallFamily } from '../rules/config.ts';
 import type { VariantTables } from '../rules/foreign/kernel-rules.ts';
 import { MASQUERADE, needsFlannelTables, repairFlannelChains } from '../rules/iptables/flannel-chains.ts';
 import type { Failures } from './failures.ts';
+import { restoreFlannel } from './flannel-leftovers.ts';
 import { incompatible } from './iptables.ts';
 
 export class FlannelKeeper {
   readonly #exec: Exec;
   readonly #family: Family;
-  readonly #watch: RuleChanges | null;
+  readonly #reader: RulesReader;
   /** The last reading of the table on a host with iptables-legacy; null on other hosts. */
   #legacy: { readonly tool: string; readonly bytes: number; readonly nat: ChainTable } | null = null;
   #hasSucceeded = false;
   #replacesTables = false;
 
-  constructor(exec: Exec, family: Family, watch: RuleChanges | null) {
+  constructor(exec: Exec, reader: RulesReader, family: Family) {
     this.#exec = exec;
     this.#family = family;
-    this.#watch = watch;
+    this.#reader = reader;
   }
 
   /**
@@ -76,7 +76,7 @@ export class FlannelKeeper {
     // Refuse to write to a table that iptables cannot list: it seems empty, so each pass would add another jump.
     const unknown = unreadable.find((table) => script.includes(`*${table}\n`));
     if (unknown !== undefined) throw incompatible(tool, unknown);
-    await runRestore(this.#exec, tool, script);
+    await restoreFlannel(this.#exec, this.#reader, tool, script);
 
     if (this.#hasSucceeded) return script === '' ? 'unchanged' : 'repaired';
     this.#replacesTables = !needsFlannelTables(nat, config);
@@ -90,16 +90,15 @@ export class FlannelKeeper {
     this.#legacy = null;
     if (bytes === undefined) return null;
 
-    const nat = new Map<string, { policy: string; rules: string[] }>();
-    for (const chain of [MASQUERADE.parent, MASQUERADE.chain]) {
-      const listing = await listNatChain(this.#exec, tool, chain);
-      if (listing !== null) nat.set(chain, { policy: '-', rules: listing.match(/^-A .*/gm) ?? [] });
-    }
+    const nat = new Map([
+      ...(await this.#reader.natChain(tool, MASQUERADE.parent)),
+      ...(await this.#reader.natChain(tool, MASQUERADE.chain)),
+    ]);
     this.#legacy = { tool, bytes, nat };
     return nat;
   }
 
   #legacyBytes(): number | undefined {
-    return this.#watch?.legacyTables(this.#family).find(({ name }) => name === 'nat')?.bytes;
+    return this.#reader.watch?.legacyTables(this.#family).find(({ name }) => name === 'nat')?.bytes;
   }
 }

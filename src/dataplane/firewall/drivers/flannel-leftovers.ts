@@ -5,69 +5,69 @@
  */
 
 import { FAMILIES, type Family } from '../../../lib/net/ip.ts';
-import { type Exec, listTables, runNft, runRestore } from '../../../linux/firewall/exec.ts';
+import { type Exec, runNft } from '../../../linux/firewall/exec.ts';
 import {
   IPTABLES,
   NO_CHAINS,
-  parseTables,
   rulesOf,
+  type SavedTables,
   transaction,
 } from '../../../linux/firewall/iptables/iptables-text.ts';
+import { runRestore } from '../../../linux/firewall/iptables/iptables-tool.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft/nft-text.ts';
-import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
+import type { RulesReader } from '../../../linux/firewall/read/rules-reader.ts';
 import { FLANNEL_CHAINS } from '../rules/iptables/flannel-chains.ts';
 
 /** The comment on flannel's rules. One rule of 0.16 to 0.19 has "flannel" instead of "flanneld". */
 const COMMENT = /--comment "flanneld? (masq|forward)"/;
-const MASQUERADE_RULE = /(^-A FLANNEL-POSTRTG|--comment "flanneld? masq") .*-j MASQUERADE/m;
+const MASQUERADE_RULE = /(^-A FLANNEL-POSTRTG|--comment "flanneld? masq") .*-j MASQUERADE/;
 
 /** Removes flannel's rules, and resolves to whether there were any. */
-export async function removeFlannelRules(
-  run: Exec,
-  watch: Pick<RuleChanges, 'lacksTable' | 'lacksLegacyTables'> | null = null,
-): Promise<boolean> {
+export async function removeFlannelRules(run: Exec, reader: RulesReader): Promise<boolean> {
   let removed = false;
   for (const family of FAMILIES) {
-    const tool = IPTABLES[family];
     // flannel's image uses the node's variant of iptables, while the default in tsflannel's image is
     // iptables-nft.
-    const variants = watch?.lacksLegacyTables() ? [tool] : [tool, `${tool}-legacy`];
-    for (const variant of variants) if (await removeChains(run, variant)) removed = true;
+    for (const suffix of reader.watch?.lacksLegacyTables() ? [''] : ['', '-legacy']) {
+      const script = withdrawFlannel(await reader.variant(family, suffix));
+      await restoreFlannel(run, reader, IPTABLES[family] + suffix, script);
+      removed ||= script !== '';
+    }
   }
-  return (await removeFlannelTables(run, watch)) || removed;
+  return (await removeFlannelTables(run, reader)) || removed;
 }
 
 /** Removes the tables of `EnableNFTables`, and resolves to whether there were any. */
-export async function removeFlannelTables(
-  run: Exec,
-  watch: Pick<RuleChanges, 'lacksTable'> | null,
-): Promise<boolean> {
+export async function removeFlannelTables(run: Exec, reader: RulesReader): Promise<boolean> {
   let removed = false;
   for (const family of FAMILIES) {
-    const name = tableName(family);
-    if (watch?.lacksTable(family, name)) continue;
     const { ip } = FAMILY_WORDS[family];
-    const hasTable = (await listTables(run)).includes(`${ip} ${name}`);
-    if (hasTable) await runNft(run, `delete table ${ip} ${name}\n`);
-    removed ||= hasTable;
+    if ((await reader.nft.table(ip, tableName(family))) === null) continue;
+    await runNft(run, `delete table ${ip} ${tableName(family)}\n`);
+    removed = true;
   }
   return removed;
 }
 
-/** Removes flannel's rules from one variant of iptables, and resolves to whether there were any. */
-async function removeChains(run: Exec, tool: string): Promise<boolean> {
-  const lines = withdrawFlannel(await listRules(run, [`${tool}-save`]));
-  await runRestore(run, tool, lines);
-  return lines !== '';
+/** Changes flannel's chains, and empties the cache: the watch misses some changes to `nat` in iptables-legacy. */
+export async function restoreFlannel(
+  run: Exec,
+  reader: RulesReader,
+  tool: string,
+  script: string,
+): Promise<void> {
+  if (script !== '') await runRestore(run, tool, script).finally(() => reader.forget());
 }
 
 /** Whether any of flannel's rules masquerades. */
-export async function hasFlannelMasquerade(run: Exec): Promise<boolean> {
+export async function hasFlannelMasquerade(reader: RulesReader): Promise<boolean> {
   for (const family of FAMILIES) {
-    for (const tool of [IPTABLES[family], `${IPTABLES[family]}-legacy`])
-      if (MASQUERADE_RULE.test(await listRules(run, [`${tool}-save`]))) return true;
-    const table = await listRules(run, ['nft', 'list', 'table', FAMILY_WORDS[family].ip, tableName(family)]);
-    if (/\bmasquerade\b/.test(table)) return true;
+    for (const suffix of ['', '-legacy']) {
+      const nat = (await reader.variant(family, suffix)).tables.get('nat') ?? NO_CHAINS;
+      if (nat.values().some(({ rules }) => rules.some((rule) => MASQUERADE_RULE.test(rule)))) return true;
+    }
+    const table = await reader.nft.table(FAMILY_WORDS[family].ip, tableName(family)).catch(() => null);
+    if (table?.chains.some(({ rules }) => rules.some((rule) => /\bmasquerade\b/.test(rule)))) return true;
   }
   return false;
 }
@@ -76,20 +76,8 @@ function tableName(family: Family): string {
   return `flannel-ipv${family}`;
 }
 
-/**
- * The output of a listing command. Empty if the host lacks the tool, the address family or the table, and so
- * has no such rules.
- */
-async function listRules(run: Exec, command: readonly string[]): Promise<string> {
-  const listed = await run(command).catch(() => null);
-  return listed?.code === 0 ? listed.stdout : '';
-}
-
 /** The input for iptables-restore that removes flannel's rules; empty where there are none. */
-export function withdrawFlannel(save: string): string {
-  if (!COMMENT.test(save) && !FLANNEL_CHAINS.some(({ chain }) => save.includes(chain))) return '';
-
-  const tables = parseTables(save);
+export function withdrawFlannel({ tables }: SavedTables): string {
   return FLANNEL_CHAINS.map(({ table, parent, chain }) => {
     const chains = tables.get(table) ?? NO_CHAINS;
     // Turn each listed `-A` line into `-D`, because iptables needs the whole rule specification to delete it.

@@ -8,8 +8,8 @@ import type { Problem } from '../../../api/status.ts';
 import type { BridgeRange } from '../../../lib/net/bridges.ts';
 import { cidrFamily } from '../../../lib/net/cidr.ts';
 import type { Family, Ip } from '../../../lib/net/ip.ts';
-import { KUBE_PROXY_TABLE, SERVICES_CHAIN } from '../../../linux/firewall/kube-proxy.ts';
-import { FAMILY_WORDS } from '../../../linux/firewall/nft/nft-text.ts';
+import { hasProxyTable, SERVICES_CHAIN } from '../../../linux/firewall/kube-proxy.ts';
+import type { RulesReader } from '../../../linux/firewall/read/rules-reader.ts';
 import { BRIDGE_FILTER, type Sysctls } from '../../../linux/proc/sysctl.ts';
 import type { Ruleset } from '../inspection/evaluator.ts';
 import { foreignDrops } from '../inspection/foreign-drop.ts';
@@ -17,13 +17,12 @@ import { podOutboundDrops } from '../inspection/pod-outbound.ts';
 import { EXTERNAL_HOST } from '../inspection/samples.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf } from '../rules/config.ts';
 import { Failures } from './failures.ts';
-import type { ForeignTables } from './foreign-tables.ts';
 
 /** Finds the interface that leads to an address; null if there is no route. */
 export type RouteLookup = (ip: Ip) => Promise<{ readonly iface: string | null } | null>;
 
 export class ForeignCheck {
-  readonly #tables: Pick<ForeignTables, 'read'>;
+  readonly #reader: Pick<RulesReader, 'read'>;
   readonly #sysctls: Pick<Sysctls, 'read'>;
   readonly #lookup: RouteLookup;
   #ruleProblems: readonly Problem[] = [];
@@ -39,8 +38,8 @@ export class ForeignCheck {
   /** Whether the rules were changing at the last check. */
   #wereChanging = false;
 
-  constructor(tables: Pick<ForeignTables, 'read'>, sysctls: Pick<Sysctls, 'read'>, lookup: RouteLookup) {
-    this.#tables = tables;
+  constructor(reader: Pick<RulesReader, 'read'>, sysctls: Pick<Sysctls, 'read'>, lookup: RouteLookup) {
+    this.#reader = reader;
     this.#sysctls = sysctls;
     this.#lookup = lookup;
   }
@@ -80,7 +79,7 @@ export class ForeignCheck {
       const pods = podBridges.find(({ range }) => cidrFamily(range) === version);
       if (!config.forwardRules && pods === undefined) continue;
 
-      const rules = await this.#tables.read(version).catch((error: unknown) => {
+      const rules = await this.#reader.read(version).catch((error: unknown) => {
         failures.add('Cannot check the firewall rules of other programs', error);
         return null;
       });
@@ -132,9 +131,8 @@ export class ForeignCheck {
 }
 
 /** Whether kube-proxy has rules: a chain in its iptables and IPVS modes, or a table in its nftables mode. */
-function hasKubeProxy({ iptables, nftables }: Ruleset, version: Family): boolean {
+function hasKubeProxy(rules: Ruleset, version: Family): boolean {
   return (
-    iptables.some((variant) => variant.get('nat')?.has(SERVICES_CHAIN)) ||
-    nftables.some(({ family, table }) => family === FAMILY_WORDS[version].ip && table === KUBE_PROXY_TABLE)
+    rules.iptables.some((variant) => variant.get('nat')?.has(SERVICES_CHAIN)) || hasProxyTable(rules, version)
   );
 }

@@ -6,28 +6,26 @@
  */
 import { EXIT, TsflannelError, userError } from '../../../lib/errors.ts';
 import type { Family } from '../../../lib/net/ip.ts';
-import { type Exec, output, runNft, runRestore } from '../../../linux/firewall/exec.ts';
-import { type SavedIptables, saveIptables } from '../../../linux/firewall/iptables/iptables-save.ts';
+import { type Exec, output, runNft } from '../../../linux/firewall/exec.ts';
 import {
   type ChainTable,
   IPTABLES,
-  incompatibleTables,
   NO_CHAINS,
-  parseTables,
   rulesOf,
-  tablesWithNativeHooks,
+  type SavedTables,
   transaction,
 } from '../../../linux/firewall/iptables/iptables-text.ts';
+import { runRestore } from '../../../linux/firewall/iptables/iptables-tool.ts';
+import { hasDockerRules, usedVariant } from '../../../linux/firewall/iptables/iptables-variant.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft/nft-text.ts';
 import { combine, type Outcome, updatedIf } from '../../../linux/firewall/outcome.ts';
-import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
+import type { RulesReader } from '../../../linux/firewall/read/rules-reader.ts';
 import type { IptablesWanted } from '../family-plan.ts';
 import { hostBlocklists } from '../inspection/blocklists.ts';
 import type { IptablesTables, VariantTables } from '../rules/foreign/kernel-rules.ts';
 import {
   type FilterFound,
   FORWARD_CHAIN,
-  hasDockerRules,
   NOTHING_MISSING,
   type Restriction,
   repair,
@@ -35,7 +33,6 @@ import {
   updateFound,
 } from '../rules/iptables/iptables-filter.ts';
 import { isRawIntact, isRawShared, RAW_CHAIN, repairRaw } from '../rules/iptables/iptables-raw.ts';
-import { usedVariant } from '../rules/iptables/iptables-variant.ts';
 import { POD_CHAIN } from '../rules/iptables/pod-chain.ts';
 import { FROM_LAN_CHAIN, ROUTING_CHAIN } from '../rules/iptables/routing-filter.ts';
 
@@ -65,7 +62,7 @@ export class Iptables {
   readonly #exec: Exec;
   readonly #family: Family;
   readonly #tool: string;
-  readonly #watch: RuleChanges | null;
+  readonly #reader: RulesReader;
   /** For each chain, the rules that we last wrote, and iptables-save's own spelling of them. */
   readonly #spelling = new Map<string, { readonly wanted: string; readonly printed: readonly string[] }>();
   /** For each table, the rules that were last in place. A difference from them is damage, not an update. */
@@ -73,8 +70,8 @@ export class Iptables {
   /** True if this process has created the table `raw`, and no other program has used it since. */
   #ownsRaw = false;
 
-  constructor(exec: Exec, family: Family, watch: RuleChanges | null) {
-    this.#watch = watch;
+  constructor(exec: Exec, reader: RulesReader, family: Family) {
+    this.#reader = reader;
     this.#exec = exec;
     this.#family = family;
     this.#tool = IPTABLES[family];
@@ -93,11 +90,11 @@ export class Iptables {
    */
   async #readUsedVariant(): Promise<IptablesTables> {
     const usual = await this.#readUsual();
-    if (hasDockerRules(usual.filter) || this.#watch?.lacksLegacyTables()) return { ...usual, stale: null };
-
-    const legacy = await this.#readLegacy().catch(() => null); // may not be installed
-    if (legacy === null || usedVariant([usual, legacy], ({ filter }) => filter) !== legacy)
+    if (hasDockerRules(usual.filter) || this.#reader.watch?.lacksLegacyTables())
       return { ...usual, stale: null };
+
+    const legacy = variantTables(`${this.#tool}-legacy`, await this.#reader.variant(this.#family, '-legacy'));
+    if (usedVariant([usual, legacy], ({ filter }) => filter) !== legacy) return { ...usual, stale: null };
 
     return {
       ...legacy,
@@ -110,24 +107,12 @@ export class Iptables {
    * change with each ban.
    */
   async #readUsual(): Promise<VariantTables> {
-    const watch = this.#watch;
+    const { watch } = this.#reader;
     const version = watch?.lacksLegacyTables() ? watch.versionOf(this.#family, 'filter') : null;
-    const tables = parseSaved(this.#tool, await saveIptables(this.#exec, this.#family, watch ?? undefined));
+    const { lacks, nativeTables, ...saved } = await this.#reader.iptables(this.#family);
+    const tables = { ...variantTables(this.#tool, saved), nativeTables, ...(lacks && { lacks }) };
     if (version !== null) watch?.ignoreChains(this.#family, hostBlocklists(tables.filter), version);
     return tables;
-  }
-
-  /**
-   * Reads all tables of iptables-legacy. The command names none, because iptables-legacy creates each table
-   * that is named.
-   */
-  async #readLegacy(): Promise<VariantTables> {
-    const tool = `${this.#tool}-legacy`;
-    return parseSaved(tool, {
-      text: await output(this.#exec, [`${tool}-save`]),
-      lacks: null,
-      nativeTables: [],
-    });
   }
 
   /** Brings our rules to `wanted`. Throws TsflannelError if the rules cannot be read. */
@@ -319,19 +304,9 @@ export class Iptables {
   }
 }
 
-function parseSaved(tool: string, { text, lacks, nativeTables }: SavedIptables): VariantTables {
-  const tables = parseTables(text);
+function variantTables(tool: string, { tables, unreadable, withNativeHooks }: SavedTables): VariantTables {
   const table = (name: string): ChainTable => tables.get(name) ?? NO_CHAINS;
-  return {
-    tool,
-    filter: table('filter'),
-    raw: table('raw'),
-    nat: table('nat'),
-    unreadable: incompatibleTables(text),
-    nativeTables,
-    withNativeHooks: tablesWithNativeHooks(text),
-    ...(lacks && { lacks }),
-  };
+  return { tool, filter: table('filter'), raw: table('raw'), nat: table('nat'), unreadable, withNativeHooks };
 }
 
 /** The input for iptables-restore, for each table that has to change. */

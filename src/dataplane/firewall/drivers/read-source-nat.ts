@@ -3,12 +3,11 @@
  * iptables (legacy or nft), so tools run only for the tables outside that listing. Most hosts have no such tables.
  */
 import type { Family } from '../../../lib/net/ip.ts';
-import { type Exec, output } from '../../../linux/firewall/exec.ts';
-import { incompatibleTables, parseTables, rulesOf } from '../../../linux/firewall/iptables/iptables-text.ts';
+import { rulesOf } from '../../../linux/firewall/iptables/iptables-text.ts';
 import { KUBE_PROXY_TABLE } from '../../../linux/firewall/kube-proxy.ts';
-import { IPTABLES_TABLES, parseNftListing } from '../../../linux/firewall/nft/nft-chains.ts';
-import { isOwnTable, SCOPE_TABLE } from '../../../linux/firewall/nft/nft-description.ts';
-import { FAMILY_WORDS } from '../../../linux/firewall/nft/nft-text.ts';
+import { IPTABLES_TABLES } from '../../../linux/firewall/nft/nft-chains.ts';
+import { isForeignTable, type RulesReader } from '../../../linux/firewall/read/rules-reader.ts';
+import { whyIncomplete } from '../../../linux/firewall/read/ruleset.ts';
 import type { TableIndex } from '../../../linux/firewall/table-index.ts';
 import { hasPostroutingRules } from '../../../linux/netlink/firewall/legacy-tables.ts';
 import { NFPROTO, type TableInfo } from '../../../linux/netlink/firewall/nftables.ts';
@@ -16,8 +15,6 @@ import { DOCKER_TABLE } from '../inspection/docker-nftables.ts';
 import { findSourceNat } from '../inspection/find-source-nat.ts';
 import type { VariantTables } from '../rules/foreign/kernel-rules.ts';
 import type { HostSourceNat } from '../rules/foreign/source-nat.ts';
-import { LISTED_TABLES_MAX, PLAIN_NAME } from './foreign-tables.ts';
-import { saveVariants } from './read-ruleset.ts';
 
 /**
  * The tables of Docker and kube-proxy. They are not read, because they masquerade only for containers, and change
@@ -26,33 +23,33 @@ import { saveVariants } from './read-ruleset.ts';
 const RUNTIME_TABLES: readonly string[] = [DOCKER_TABLE, KUBE_PROXY_TABLE];
 
 /**
- * Reads the source NAT of other programs. Without `index`, the list of the kernel's tables, the whole ruleset
- * is listed. If nft fails, the nftables rules of the previous result, `last`, are reused.
+ * Reads the source NAT of other programs. If nft fails, the nftables rules of the previous result, `last`, are reused.
  */
 export async function readSourceNat(
-  run: Exec,
-  index: TableIndex | null,
+  reader: RulesReader,
   family: Family,
   used: VariantTables,
   last: HostSourceNat,
 ): Promise<HostSourceNat> {
-  const readsBoth = index === null || hasNatInOtherVariant(index, family, used);
-  const saved = readsBoth ? await saveVariants(run, family) : [];
-  const nativeTables = [...(used.unreadable ?? []), ...saved.flatMap(incompatibleTables)];
+  const readsBoth = reader.watch === null || hasNatInOtherVariant(reader.watch, family, used);
+  const saved = readsBoth ? await reader.bothVariants(family) : [];
+  const nativeTables = [...(used.unreadable ?? []), ...saved.flatMap(({ unreadable }) => unreadable)];
 
   const isUnread = (table: TableInfo): boolean => {
     const { name } = table;
-    if (isOwnTable(name) || name.startsWith(SCOPE_TABLE) || RUNTIME_TABLES.includes(name)) return false;
+    if (!isForeignTable(table) || RUNTIME_TABLES.includes(name)) return false;
     if (table.family !== NFPROTO[family]) return table.family === NFPROTO.inet;
     const isSaved = IPTABLES_TABLES.includes(name) && used.lacks !== 'program' && !readsBoth;
     return !isSaved || nativeTables.includes(name) || used.withNativeHooks?.includes(name) === true;
   };
-  const listing = await listTables(run, family, index?.tables().filter(isUnread) ?? null).catch(() => null);
-  const { chains, unreadable } = parseNftListing(listing ?? '');
+  const listed = await reader.nft.tables(isUnread).catch(() => null);
 
-  const iptables = [new Map([['nat', used.nat]]), ...saved.map(parseTables)];
-  const { rules, isComplete } = findSourceNat({ iptables, nftables: chains, nativeTables }, family);
-  if (listing !== null) return { rules, isComplete: isComplete && unreadable.length === 0 };
+  const iptables = [new Map([['nat', used.nat]]), ...saved.map(({ tables }) => tables)];
+  const { rules, isComplete } = findSourceNat(
+    { iptables, nftables: listed?.chains ?? [], nativeTables },
+    family,
+  );
+  if (listed !== null) return { rules, isComplete: isComplete && whyIncomplete(listed) === null };
   return { rules: [...rules, ...last.rules.filter(({ origin }) => origin === 'nft')], isComplete: false };
 }
 
@@ -72,20 +69,4 @@ function hasNatInOtherVariant(
     unreadable?.includes('nat') ||
     (legacy.length === 0 ? nat.size > 0 : rulesOf(nat, 'POSTROUTING').length > 0);
   return hasReadOne ? inLegacy && inNft : inLegacy || inNft;
-}
-
-/** nft's listing of these tables, or of all tables for null. Throws TsflannelError. */
-async function listTables(run: Exec, family: Family, tables: readonly TableInfo[] | null): Promise<string> {
-  if (
-    tables === null ||
-    tables.length > LISTED_TABLES_MAX ||
-    !tables.every(({ name }) => PLAIN_NAME.test(name))
-  )
-    return await output(run, ['nft', '--terse', 'list', 'ruleset']);
-
-  const listings = tables.map((table) => {
-    const word = table.family === NFPROTO.inet ? 'inet' : FAMILY_WORDS[family].ip;
-    return output(run, ['nft', '--terse', 'list', 'table', word, table.name]);
-  });
-  return (await Promise.all(listings)).join('');
 }

@@ -4,11 +4,12 @@
  */
 import type { BlockedDetour } from '../../../api/problems/pod-firewall.ts';
 import { IPTABLES, NO_CHAINS } from '../../../linux/firewall/iptables/iptables-text.ts';
+import { IPTABLES_VARIANTS } from '../../../linux/firewall/iptables/iptables-variant.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf, peerSources } from '../rules/config.ts';
 import { type Condition, namesInterface } from '../rules/foreign/foreign-rule.ts';
 import { POD_CHAIN, type Pods } from '../rules/iptables/pod-chain.ts';
 import { planDetour } from '../rules/iptables/pod-detour.ts';
-import { IPTABLES_VARIANTS, type Ruleset } from './evaluator.ts';
+import type { Ruleset } from './evaluator.ts';
 
 export function findBlockedDetour(
   { iptables }: Ruleset,

@@ -1,9 +1,10 @@
 /** Finds a member that DOCKER-USER's final drop keeps from the pods, because an accept would skip a filter. Pure. */
 import type { BlockedMember } from '../../../api/problems/pod-firewall.ts';
 import { IPTABLES, NO_CHAINS } from '../../../linux/firewall/iptables/iptables-text.ts';
+import { IPTABLES_VARIANTS } from '../../../linux/firewall/iptables/iptables-variant.ts';
 import { type FirewallFamily, familyOf, memberAddresses } from '../rules/config.ts';
 import { memberAccepts, POD_CHAIN } from '../rules/iptables/pod-chain.ts';
-import { IPTABLES_VARIANTS, type Ruleset } from './evaluator.ts';
+import type { Ruleset } from './evaluator.ts';
 import { blockingRules } from './peer-drops.ts';
 import { anyPodIn } from './samples.ts';
 

@@ -8,7 +8,7 @@
 import { type Cidr, hostCidr, parseCidr } from '../../../lib/net/cidr.ts';
 import { parseIp } from '../../../lib/net/ip.ts';
 import { MARKS, type Mark } from '../../../linux/firewall/marks.ts';
-import { parseNftRuleset } from '../../../linux/firewall/nft/nft-chains.ts';
+import type { NftChain } from '../../../linux/firewall/nft/nft-chains.ts';
 import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
 import type { DockerBridges } from '../rules/foreign/kernel-rules.ts';
 
@@ -18,12 +18,12 @@ const IN_CHAIN = 'filter-forward-in__';
 const IFACE = /^[^\s"/]{1,15}$/;
 
 /**
- * Guesses the state of Docker's table if nft cannot list it, from the output of `nft list chains`, which has no rules.
+ * Guesses the state of Docker's table if nft cannot list it, from its family's chains without their rules.
  * The table may accept any sender, so all its bridges get the ingress filter. Its mark is taken to be the one last
  * seen, or else the advised one.
  */
-export function assumeDockerBridges(chainList: string, lastMark: Mark | null): DockerBridges {
-  const named = parseDockerBridges(chainList)?.bridges ?? [];
+export function assumeDockerBridges(chains: readonly NftChain[], lastMark: Mark | null): DockerBridges {
+  const named = parseDockerBridges(chains)?.bridges ?? [];
   return {
     bridges: [...new Set([...DOCKER_BRIDGES, ...named])],
     acceptMark: lastMark ?? MARKS.dockerAccepts,
@@ -33,9 +33,8 @@ export function assumeDockerBridges(chainList: string, lastMark: Mark | null): D
   };
 }
 
-/** Parses the output of `nft list table`. Null if the table does not exist, for then the text is empty. */
-export function parseDockerBridges(text: string): DockerBridges | null {
-  const chains = parseNftRuleset(text);
+/** Parses the chains of Docker's table; null if there are none. */
+export function parseDockerBridges(chains: readonly NftChain[]): DockerBridges | null {
   if (chains.length === 0) return null;
   const raw = chains.find(({ name }) => name === 'raw-PREROUTING')?.rules ?? [];
   const inbound = chains

@@ -1,18 +1,15 @@
 /**
- * Works out what a host's firewall rules do to one packet, from the output of iptables-save and nft. Pure. A rule that
+ * Works out what a host's firewall rules do to one packet, from a snapshot of them. Pure. A rule that
  * cannot be interpreted may match or not, and then the verdict is `unsure`: a packet is called dropped only if that is
  * certain.
  */
 import type { RulePlace } from '../../../api/problems/rule-place.ts';
 import type { Evaluation } from '../../../api/why.ts';
 import { ipFamily } from '../../../lib/net/ip.ts';
-import {
-  type ChainTable,
-  IPTABLES,
-  type IptablesLack,
-  NO_CHAINS,
-} from '../../../linux/firewall/iptables/iptables-text.ts';
+import { IPTABLES, NO_CHAINS } from '../../../linux/firewall/iptables/iptables-text.ts';
+import { IPTABLES_VARIANTS } from '../../../linux/firewall/iptables/iptables-variant.ts';
 import { isOfIptables, type NftChain } from '../../../linux/firewall/nft/nft-chains.ts';
+import type { Ruleset } from '../../../linux/firewall/read/ruleset.ts';
 import type { ForeignRule } from '../rules/foreign/foreign-rule.ts';
 import { parseIptablesRule } from '../rules/foreign/iptables-rule.ts';
 import { type BaseChain, iptablesBase, nftBases } from './base-chains.ts';
@@ -20,22 +17,7 @@ import { matchPacket, type Packet, type RoutedPacket } from './packet-match.ts';
 
 export type Hook = 'prerouting' | 'input' | 'forward' | 'output' | 'postrouting';
 
-/** The suffixes of the iptables commands, in the order in which `readRuleset` reads them: the host's default comes first. */
-export const IPTABLES_VARIANTS: readonly string[] = ['', '-legacy', '-nft'];
-
-export interface Ruleset {
-  /** The tables of iptables-legacy and of iptables-nft. A packet passes both. */
-  readonly iptables: readonly ReadonlyMap<string, ChainTable>[];
-  readonly nftables: readonly NftChain[];
-  /** Why some rules may be missing; left out if all were read. */
-  readonly unreadable?: string;
-  /** Set if rules are missing because nft crashes on a table. */
-  readonly hasNftCrashed?: true;
-  /** The tables of iptables-nft that only nft can list. iptables-legacy may have others of the same names. */
-  readonly nativeTables?: readonly string[];
-  /** Why iptables cannot be used on this host; left out if it can. */
-  readonly lacks?: IptablesLack;
-}
+export type { Ruleset };
 
 /** A packet's way from one base chain on, and its result. */
 interface Walk {

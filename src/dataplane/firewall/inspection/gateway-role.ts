@@ -1,10 +1,10 @@
 /** Decides whether a host is a gateway, which is one with source NAT for other machines, and which gateway filter it gets. Pure. */
 import { bridgeRanges } from '../../../lib/net/bridges.ts';
 import { hostCidr } from '../../../lib/net/cidr.ts';
+import { KUBELET_CHAIN } from '../../../linux/firewall/iptables/iptables-variant.ts';
 import { type FirewallFamily, formerSubnets } from '../rules/config.ts';
 import type { Condition } from '../rules/foreign/foreign-rule.ts';
 import { isForBridge, type SourceNat } from '../rules/foreign/source-nat.ts';
-import { KUBELET_CHAIN } from '../rules/iptables/iptables-variant.ts';
 import type { GatewayNeeds } from '../rules/main/gateway-filter.ts';
 import { findLocalBridges, isMatchedBy } from '../rules/main/local-bridges.ts';
 import { isNetworkBridge } from '../rules/networks/bridge-filter.ts';

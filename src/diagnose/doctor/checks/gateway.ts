@@ -18,12 +18,12 @@ import {
 } from '../../../dataplane/firewall/rules/config.ts';
 import type { ForeignRule } from '../../../dataplane/firewall/rules/foreign/foreign-rule.ts';
 import { parseNftRule } from '../../../dataplane/firewall/rules/foreign/nft-rule.ts';
-import { KUBELET_CHAIN } from '../../../dataplane/firewall/rules/iptables/iptables-variant.ts';
 import { EXEMPT_CHAIN, TRANSLATED_CHAIN } from '../../../dataplane/firewall/rules/main/gateway-filter.ts';
 import { NFT_TABLE } from '../../../dataplane/firewall/rules/main/ingress-filter.ts';
 import { isContainerPort } from '../../../dataplane/firewall/rules/main/local-bridges.ts';
 import { type Cidr, cidrCovers, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
 import { uplinksOf } from '../../../lib/net/uplinks.ts';
+import { KUBELET_CHAIN } from '../../../linux/firewall/iptables/iptables-variant.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft/nft-text.ts';
 import { expectedFirewall } from '../expected.ts';
 import { type HostRecord, isUnknown } from '../host-record.ts';

@@ -16,7 +16,7 @@ export interface NftChain {
   readonly rules: readonly string[];
 }
 
-interface NftListing {
+export interface NftListing {
   readonly chains: readonly NftChain[];
   /** The lines that were not understood. If there are any, `chains` may be incomplete. */
   readonly unreadable: readonly string[];
@@ -35,16 +35,6 @@ const IPTABLES_CHAINS = ['INPUT', 'FORWARD', 'OUTPUT', 'PREROUTING', 'POSTROUTIN
 /** What a table holds besides chains. None of it acts on a packet unless a rule refers to it. */
 const OTHER_CONTENT = /^(flags|comment|set|map|flowtable|counter|quota|limit|ct|secmark|synproxy|tunnel) /;
 const STRING_OR_COMMENT = /"[^"]*"|(?:^| )#.*/g;
-
-/** The line that stands in a listing for a table that nft cannot list. It is among the `unreadable` lines. */
-export function unlistedTable(table: string, how: 'crashes' | 'fails'): string {
-  return `nft ${how} on the table ${table}\n`;
-}
-
-/** Reads a line that `unlistedTable` has written; undefined for any other line. */
-export function howUnlisted(line: string): string | undefined {
-  return /^nft (crashes|fails) on the table /.exec(line)?.[1];
-}
 
 /**
  * Parses a listing. It returns every rule, because a verdict drawn from a part of a chain may be wrong. exec.ts

@@ -13,6 +13,7 @@ import { RecentRepairs } from '../../../lib/collections/recent-repairs.ts';
 import { TsflannelError } from '../../../lib/errors.ts';
 import type { SetName } from '../../netlink/firewall/nftables.ts';
 import { type Exec, isCrash, isRefusal, listTables, runNft } from '../exec.ts';
+import { ListingCache } from '../listing-cache.ts';
 import { combine, type Outcome } from '../outcome.ts';
 import { retryPauseMs } from '../retry-pause.ts';
 import type { RulesetWatch } from '../ruleset-watch.ts';
@@ -42,6 +43,8 @@ const CHECK_MS = 5 * 60_000;
  * in a user namespace.
  */
 const DELETIONS_MAX = 1_024;
+/** The size limit of a listing that is kept for the next caller. */
+const KEPT_CHARACTERS_MAX: number = 2 << 20;
 
 /** Tables that stand in for refused ones. A function is called only then, and must return the same tables each time. */
 export type Fallback = readonly Table[] | (() => readonly Table[]);
@@ -97,6 +100,7 @@ export class NftTables {
   readonly #watch: Watch | null;
   readonly #isPassive: () => boolean;
   #claims: Claim[] = [];
+  readonly #listings = new ListingCache();
   readonly #repairs = new RecentRepairs();
   #repairer: Worker | null = null;
   #onRewrite: ((table: Table) => void) | undefined;
@@ -257,11 +261,17 @@ export class NftTables {
     });
   }
 
-  /** The text of any table, also a foreign one. Null if there is none; empty if nft cannot list it. */
+  /** The text of one of tsflannel's tables. Null if there is none; empty if nft cannot list it. */
   async list(family: TableFamily, name: string): Promise<string | null> {
     if (this.#watch?.lacksTable(family, name)) return null;
     try {
-      const { code, stdout } = await this.#exec(['nft', '--stateless', 'list', 'table', family, name]);
+      const { code, stdout } = await this.#listings.get(
+        `${family} ${name}`,
+        // Not the table's version, because the periodic check must notice a change whose event was missed.
+        this.#watch?.generation(),
+        () => this.#exec(['nft', '--stateless', 'list', 'table', family, name]),
+        (result) => result.code === 0 && result.stdout.length <= KEPT_CHARACTERS_MAX,
+      );
       if (code === 0) return stdout;
       return this.#watch === null ? null : '';
     } catch (error) {

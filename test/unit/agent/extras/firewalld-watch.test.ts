@@ -6,6 +6,7 @@ import { serviceRejection } from '../../../../src/diagnose/host/strict-firewalld
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { Catalog } from '../../../../src/services/catalog/catalog.ts';
+import { FakeNftables } from '../../../support/in-process/fake-nftables.ts';
 import { node } from '../../../support/samples/cluster-state.ts';
 import { catalogOf, container, SHOP, shopCluster } from '../../../support/samples/shop.ts';
 import { catalogWith, clusterWith, type PortArguments } from '../../services/ports/samples.ts';
@@ -47,11 +48,7 @@ function start(catalog: Catalog) {
     );
     return { code: 0, stdout: `table inet firewalld {\n${blocks.join('\n')}\n}\n`, stderr: '' };
   });
-  const rules = {
-    onChange: () => () => undefined,
-    hostState: () => JSON.stringify(chains),
-    tables: () => (chains === null ? [] : [{ family: 1, name: 'firewalld', handle: 1, objects: 1 }]),
-  };
+  const rules = new FakeNftables();
   const watch = new FirewalldWatch({ nodeId: node(1), exec, rules, onChange: vi.fn(), onError: vi.fn() });
   onTestFinished(() => watch[Symbol.asyncDispose]());
   watch.update(catalog);
@@ -59,6 +56,7 @@ function start(catalog: Catalog) {
     exec,
     async problemsWith(next: Chains | null) {
       chains = next;
+      rules.load(next === null ? 'flush ruleset' : 'table inet firewalld');
       await watch.catchUp();
       return watch.problems;
     },

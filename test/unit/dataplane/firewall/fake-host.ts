@@ -76,7 +76,7 @@ export class FakeHost implements Sysctls {
 
   #nft(argv: readonly string[], input: string): ExecResult {
     if (argv.includes('ip6')) return { code: 1, stdout: '', stderr: 'Error: No such file' };
-    if (argv[2] === 'list') {
+    if (argv[2]?.startsWith('list')) {
       const tables = new Map([
         ['tsflannel', this.nft],
         ['tsflannel-traffic', this.traffic],

@@ -27,8 +27,8 @@ const sourceNatOf = (tool: string): readonly string[] => [
 const PASS = [
   ...ISOLATION,
   ...RESTRICTIONS,
+  'nft --terse',
   'iptables-save',
-  'nft --stateless',
   'iptables-legacy-save',
   ...sourceNatOf('iptables'),
   'nft --stateless',
@@ -406,11 +406,11 @@ describe('removing the host firewall', () => {
       'nft --stateless',
       ...ISOLATION,
       ...RESTRICTIONS,
-      ...['nft list', 'iptables-save', 'nft --stateless', 'iptables-legacy-save', ...sourceNatOf('iptables')],
+      ...['nft list', 'nft --terse', 'iptables-save', 'iptables-legacy-save', ...sourceNatOf('iptables')],
       ...[`${FORWARDING}=0`, 'nft --stateless', 'iptables-restore --noflush', 'nft --stateless'],
       // Our table goes; those for the fast path, counts and names were never there, and IPv6 has none of them.
       ...['nft --stateless', 'nft -f', 'nft --stateless'],
-      ...['ip6tables-save', 'nft --stateless', 'ip6tables -m', 'ip6tables-legacy-save'],
+      ...['nft --terse', 'ip6tables-save', 'ip6tables -m', 'ip6tables-legacy-save'],
       ...[...sourceNatOf('ip6tables'), 'nft --stateless'],
       ...['nft --stateless', 'nft --stateless', 'nft --stateless', 'nft --stateless'],
     ]);

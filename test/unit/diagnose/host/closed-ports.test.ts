@@ -4,7 +4,6 @@ import { describe, expect, test } from 'vitest';
 import type { Problem } from '../../../../src/api/status.ts';
 import type { LeaseSnapshot } from '../../../../src/cluster/state/leases/lease.ts';
 import type { NetworkConfig } from '../../../../src/config/network-config.ts';
-import { parseRuleset } from '../../../../src/dataplane/firewall/inspection/ruleset.ts';
 import type { HostInterface } from '../../../../src/dataplane/interface/interface-selection.ts';
 import { checkFirewall } from '../../../../src/diagnose/host/checks.ts';
 import { inboundTrafficOf, withAwaitedHosts } from '../../../../src/diagnose/host/inbound-traffic.ts';
@@ -14,6 +13,7 @@ import { toIp } from '../../../../src/lib/net/ip.ts';
 import { HostFiles } from '../../../../src/linux/foreign-files.ts';
 import { FileTree } from '../../../support/file-tree.ts';
 import { networkConfig, nodeIdOf, snapshot } from '../../../support/samples/leases.ts';
+import { parseRuleset } from '../../../support/samples/parse-ruleset.ts';
 
 const OWN = { number: 1, address: '10.77.0.11' };
 const NEAR = '10.77.0.12';

@@ -3,7 +3,6 @@
 import { cpSync, linkSync, readFileSync, rmSync, symlinkSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { beforeEach, describe, expect, test } from 'vitest';
-import { parseRuleset } from '../../../../src/dataplane/firewall/inspection/ruleset.ts';
 import { checkHostSettings } from '../../../../src/diagnose/host/checks.ts';
 import { readFirewallSteps } from '../../../../src/diagnose/host/firewall-steps.ts';
 import type { HostNeeds } from '../../../../src/diagnose/host/host-needs.ts';
@@ -16,6 +15,7 @@ import { PODMAN } from '../../../../src/runtime/podman.ts';
 import { DOCKER } from '../../../../src/runtime/runtimes.ts';
 import { FileTree } from '../../../support/file-tree.ts';
 import { firewallConfig } from '../../../support/samples/firewall-config.ts';
+import { parseRuleset } from '../../../support/samples/parse-ruleset.ts';
 
 const deployed = fileURLToPath(new URL('../../../../deploy/host', import.meta.url));
 const needs: HostNeeds = {

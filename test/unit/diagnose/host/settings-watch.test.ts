@@ -1,5 +1,4 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
-import { parseRuleset } from '../../../../src/dataplane/firewall/inspection/ruleset.ts';
 import type { HostNeeds } from '../../../../src/diagnose/host/host-needs.ts';
 import type { FirewallReader } from '../../../../src/diagnose/host/read-closed-ports.ts';
 import { HostSettingsWatch } from '../../../../src/diagnose/host/settings-watch.ts';
@@ -7,6 +6,7 @@ import { toIp } from '../../../../src/lib/net/ip.ts';
 import { HostFiles } from '../../../../src/linux/foreign-files.ts';
 import { recordingLog } from '../../../support/fakes/fake-agent.ts';
 import { FileTree } from '../../../support/file-tree.ts';
+import { parseRuleset } from '../../../support/samples/parse-ruleset.ts';
 
 const needs: HostNeeds = {
   iface: 'eth0',

@@ -1,8 +1,8 @@
 /** Under iptables' policy DROP, a published port counts as undelivered only if no client gets through. */
 import { expect, test } from 'vitest';
-import { parseRuleset } from '../../../../src/dataplane/firewall/inspection/ruleset.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { hostNat } from '../../../../src/services/ports/host-nat.ts';
+import { parseRuleset } from '../../../support/samples/parse-ruleset.ts';
 import { range } from './samples.ts';
 
 const PUBLISHED =

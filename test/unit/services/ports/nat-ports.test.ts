@@ -1,10 +1,10 @@
 import { describe, expect, test } from 'vitest';
 import { rangeText } from '../../../../src/config/ports.ts';
-import { parseRuleset } from '../../../../src/dataplane/firewall/inspection/ruleset.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { exposureOf } from '../../../../src/services/ports/nat-clients.ts';
 import { natPorts } from '../../../../src/services/ports/nat-ports.ts';
 import { address, foreignRoute, link } from '../../../support/samples/kernel.ts';
+import { parseRuleset } from '../../../support/samples/parse-ruleset.ts';
 
 const OWN = toIp('203.0.113.10');
 const LAN = toIp('192.168.1.1');

@@ -1,12 +1,12 @@
 /** When the NAT rules of other programs are read again. */
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { ForeignTables } from '../../../../src/dataplane/firewall/drivers/foreign-tables.ts';
-import { parseRuleset } from '../../../../src/dataplane/firewall/inspection/ruleset.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
+import { RulesReader } from '../../../../src/linux/firewall/read/rules-reader.ts';
 import { NatWatch } from '../../../../src/services/ports/nat-watch.ts';
 import { FakeNftables } from '../../../support/in-process/fake-nftables.ts';
 import { FakeHostKernel } from '../../../support/in-process/host-kernel.ts';
 import { node } from '../../../support/samples/cluster-state.ts';
+import { parseRuleset } from '../../../support/samples/parse-ruleset.ts';
 import { catalogWith, clusterWith } from './samples.ts';
 
 const LATER = toIp('203.0.113.10');
@@ -27,7 +27,7 @@ function entryHost(
   const rules = new FakeNftables();
   const kernel = new FakeHostKernel(toIp('10.99.1.11'), toIp('10.99.1.1'));
   const catalog = catalogWith(clusterWith('80', 'all', [2]).log.state, []);
-  const read = vi.spyOn(ForeignTables.prototype, 'read').mockImplementation(async () => {
+  const read = vi.spyOn(RulesReader.prototype, 'read').mockImplementation(async () => {
     duringRead(rules, () => watch.update(catalog));
     await new Promise((resolve) => setTimeout(resolve, READ_MS));
     return parseRuleset('', [['*nat', ':PREROUTING ACCEPT', RULE].join('\n')]);

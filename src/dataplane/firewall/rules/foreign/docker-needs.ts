@@ -13,6 +13,7 @@ import { problem } from '../../../../api/problems/catalogue.ts';
 import { ACCEPT_MARK_OPTION, DIRECT_ROUTING_OPTION } from '../../../../api/problems/docker-nftables.ts';
 import type { Problem } from '../../../../api/status.ts';
 import { type Cidr, cidrFamily, cidrsOverlap, parseCidr } from '../../../../lib/net/cidr.ts';
+import { hasDockerRules } from '../../../../linux/firewall/iptables/iptables-variant.ts';
 import { MARKS } from '../../../../linux/firewall/marks.ts';
 import { NETWORK_DEVICE } from '../../../../runtime/names.ts';
 import {
@@ -21,7 +22,7 @@ import {
   type FirewallEngine,
   type FirewallFamily,
 } from '../config.ts';
-import { hasDockerRules, unprotectedBridges } from '../iptables/iptables-filter.ts';
+import { unprotectedBridges } from '../iptables/iptables-filter.ts';
 import { type RawAccepts, rawDrops } from '../iptables/iptables-raw.ts';
 import type { TableNeeds } from '../main/main-table.ts';
 import { isNetworkBridge } from '../networks/bridge-filter.ts';

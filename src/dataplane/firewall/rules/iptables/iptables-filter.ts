@@ -20,6 +20,7 @@ import {
   rulesOf,
   withdraw,
 } from '../../../../linux/firewall/iptables/iptables-text.ts';
+import { hasDockerRules } from '../../../../linux/firewall/iptables/iptables-variant.ts';
 import { hex, MARKS } from '../../../../linux/firewall/marks.ts';
 import { containerSubnets, type FirewallFamily, memberAddresses } from '../config.ts';
 import { repairTransit } from './iptables-transit.ts';
@@ -29,9 +30,6 @@ import { type RoutingRules, repairRouting } from './routing-filter.ts';
 
 /** The name of our chain in the `filter` table of iptables and ip6tables. */
 export const FORWARD_CHAIN = 'TSFLANNEL-FORWARD';
-
-/** The chains that Docker creates at its start, the second since version 28. It never removes them. */
-const DOCKER_CHAINS = ['DOCKER', 'DOCKER-FORWARD'];
 
 const USER_JUMP = `FORWARD -j ${DOCKER_USER}`;
 /** Matches the rules that any version of Docker adds to the FORWARD chain. */
@@ -179,11 +177,6 @@ function relayedPackets({ relay, base }: FirewallFamily): readonly string[] {
   if (relay?.isOffered !== true) return [];
   const ports = `--sport ${relay.listenPort} --dport ${relay.listenPort}`;
   return [`-p udp -m udp ${ports} -m conntrack --ctstate DNAT --ctorigdst ${base} -j ACCEPT`];
-}
-
-/** Whether Docker has its chains in this table, which means that it accepts its containers' outgoing packets here. */
-export function hasDockerRules(table: ChainTable): boolean {
-  return DOCKER_CHAINS.some((name) => table.has(name));
 }
 
 /** Whether FORWARD leads to Docker's chains. After a flush it does not, even if the chains are still there. */

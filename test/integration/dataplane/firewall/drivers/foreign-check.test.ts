@@ -1,13 +1,13 @@
 /** What is reported about the firewall of a host with pods. The lab follows the advice. */
 import { expect, test } from 'vitest';
 import { ForeignCheck } from '../../../../../src/dataplane/firewall/drivers/foreign-check.ts';
-import { parseRuleset } from '../../../../../src/dataplane/firewall/inspection/ruleset.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { BRIDGE_FILTER } from '../../../../../src/linux/proc/sysctl.ts';
 import { becomes } from '../../../../support/eventually.ts';
 import { testCluster } from '../../../../support/in-process/test-cluster.ts';
 import { firewallConfig, firewallFamily } from '../../../../support/samples/firewall-config.ts';
+import { parseRuleset } from '../../../../support/samples/parse-ruleset.ts';
 
 interface Host {
   readonly saved?: string;

@@ -8,6 +8,7 @@ import {
 import type { Exec } from '../../../../../src/linux/firewall/exec.ts';
 import { parseTables } from '../../../../../src/linux/firewall/iptables/iptables-text.ts';
 import type { Outcome } from '../../../../../src/linux/firewall/outcome.ts';
+import { RulesReader } from '../../../../../src/linux/firewall/read/rules-reader.ts';
 import { FakeIptables } from '../../../../support/in-process/fake-iptables.ts';
 
 /** Enough rules for the chain to be edited, not rewritten. */
@@ -32,7 +33,7 @@ function createHost(): Host {
     if (tool !== 'iptables-restore') throw new Error(`${tool} is not installed`);
     return kernel.restore(input.replaceAll('-p 6 ', '-p tcp '));
   };
-  const driver = new Iptables(exec, 4, null);
+  const driver = new Iptables(exec, new RulesReader(exec, null), 4);
   const memory = { found: NOTHING_MISSING, store: async () => undefined };
   const apply: Host['apply'] = async (rules, afterRead) => {
     const tables = await driver.read();

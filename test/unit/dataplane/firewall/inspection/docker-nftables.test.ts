@@ -1,5 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { parseDockerBridges } from '../../../../../src/dataplane/firewall/inspection/docker-nftables.ts';
+import { parseNftRuleset } from '../../../../../src/linux/firewall/nft/nft-chains.ts';
 
 /** Docker's table as nft prints it, with counters. */
 function table(
@@ -27,9 +28,11 @@ function table(
 `;
 }
 
+const bridgesIn = (listing: string) => parseDockerBridges(parseNftRuleset(listing));
+
 describe("the inspection of Docker's nftables rules", () => {
   test('recognises a Docker daemon with default options', () => {
-    expect(parseDockerBridges(table())).toEqual({
+    expect(bridgesIn(table())).toEqual({
       bridges: ['docker0'],
       acceptMark: null,
       dropsUnpublished: true,
@@ -44,7 +47,7 @@ describe("the inspection of Docker's nftables rules", () => {
     ['meta mark 0x00001068', { value: 0x1068, mask: 0xffffffff }],
   ])('%s', (match, acceptMark) => {
     const mark = `${match} counter packets 0 bytes 0 accept comment "ALLOW FW MARK"`;
-    expect(parseDockerBridges(table({ mark }))?.acceptMark).toEqual(acceptMark);
+    expect(bridgesIn(table({ mark }))?.acceptMark).toEqual(acceptMark);
   });
 
   test.each([
@@ -55,16 +58,16 @@ describe("the inspection of Docker's nftables rules", () => {
     ['ip daddr 10.5.1.0/24 iifname != { "docker0", "lo" } counter packets 0 bytes 0 drop', ['10.5.1.0/24']],
     ['ip daddr 10.5.1.2 iifname != "docker0" counter packets 0 bytes 0 accept', []],
   ])('finds that %s drops traffic from outside the bridge for %s', (raw, drops) => {
-    expect(parseDockerBridges(table({ raw }))?.directDrops).toEqual(drops);
+    expect(bridgesIn(table({ raw }))?.directDrops).toEqual(drops);
   });
 
   test('recognises a nat-unprotected network', () => {
-    const facts = parseDockerBridges(table({ last: 'accept comment "UNPROTECTED"' }));
+    const facts = bridgesIn(table({ last: 'accept comment "UNPROTECTED"' }));
     expect(facts).toMatchObject({ dropsUnpublished: false, unprotected: ['docker0'] });
   });
 
   test('handles empty and unrelated input', () => {
-    expect(parseDockerBridges('')).toBe(null);
-    expect(parseDockerBridges('chain filter-forward-in__"; drop {\nx\n}\n')?.bridges ?? []).toEqual([]);
+    expect(bridgesIn('')).toBe(null);
+    expect(bridgesIn('chain filter-forward-in__"; drop {\nx\n}\n')?.bridges ?? []).toEqual([]);
   });
 });

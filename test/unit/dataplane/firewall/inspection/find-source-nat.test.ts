@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { findSourceNat } from '../../../../../src/dataplane/firewall/inspection/find-source-nat.ts';
-import { parseRuleset } from '../../../../../src/dataplane/firewall/inspection/ruleset.ts';
 import { UNKNOWN } from '../../../../../src/dataplane/firewall/rules/foreign/foreign-rule.ts';
+import { parseRuleset } from '../../../../support/samples/parse-ruleset.ts';
 import { nativeNat, natOf, savedNat } from './nat-samples.ts';
 
 const TO_ETH0 = { field: 'out', values: ['eth0'], isNegated: false };

@@ -4,8 +4,8 @@ import {
   planGateway,
 } from '../../../../../src/dataplane/firewall/inspection/gateway-role.ts';
 import { NO_RULES } from '../../../../../src/dataplane/firewall/rules/foreign/kernel-rules.ts';
-import { KUBELET_CHAIN } from '../../../../../src/dataplane/firewall/rules/iptables/iptables-variant.ts';
 import { isMatchedBy } from '../../../../../src/dataplane/firewall/rules/main/local-bridges.ts';
+import { KUBELET_CHAIN } from '../../../../../src/linux/firewall/iptables/iptables-variant.ts';
 import { firewallConfig, firewallFamily } from '../../../../support/samples/firewall-config.ts';
 import { interfacesOf } from './interface-samples.ts';
 import { natOf } from './nat-samples.ts';

@@ -11,10 +11,10 @@ import {
   missingFirewalldPolicy,
 } from '../../../../../src/dataplane/firewall/inspection/foreign-drop.ts';
 import type { Packet } from '../../../../../src/dataplane/firewall/inspection/packet-match.ts';
-import { parseRuleset } from '../../../../../src/dataplane/firewall/inspection/ruleset.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { firewallConfig, firewallFamily } from '../../../../support/samples/firewall-config.ts';
+import { parseRuleset } from '../../../../support/samples/parse-ruleset.ts';
 
 function listing(file: string): string {
   const url = new URL(`listings/${file}`, import.meta.url);

@@ -1,8 +1,8 @@
 /** Builds a host's source NAT from a few rules in either dialect. */
 import { findSourceNat } from '../../../../../src/dataplane/firewall/inspection/find-source-nat.ts';
-import { parseRuleset } from '../../../../../src/dataplane/firewall/inspection/ruleset.ts';
 import type { HostSourceNat } from '../../../../../src/dataplane/firewall/rules/foreign/source-nat.ts';
 import type { Family } from '../../../../../src/lib/net/ip.ts';
+import { parseRuleset } from '../../../../support/samples/parse-ruleset.ts';
 
 /** The output of iptables-save. A rule without `-A` is in POSTROUTING. */
 export function savedNat(...rules: readonly string[]): string {

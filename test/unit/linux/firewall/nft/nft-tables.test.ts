@@ -171,8 +171,9 @@ test('a filled set has its elements at once, and in each table that is set later
 test('the periodic check repairs damage that no event has reported, and reads nothing while no rule changes', async () => {
   vi.useFakeTimers();
   const host = new FakeHost();
+  let generation = 1;
   const tables = new NftTables(host.exec, {
-    generation: () => 1,
+    generation: () => generation,
     versionOf: () => 1,
     lacksTable: (_, name) => name !== TABLE,
     isEmptySet: () => true,
@@ -185,6 +186,7 @@ test('the periodic check repairs damage that no event has reported, and reads no
   });
   await tables.claim(TABLE, ['ip']).set([WANTED]);
   host.nft = null;
+  generation += 1;
   await vi.advanceTimersByTimeAsync(6 * 60_000);
   expect(host.nft).toContain('drop');
   host.takeLog();

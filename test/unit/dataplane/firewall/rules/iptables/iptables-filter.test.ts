@@ -3,7 +3,6 @@ import { describe, expect, test } from 'vitest';
 import {
   type FilterFound,
   type FilterWanted,
-  hasDockerRules,
   NOTHING_MISSING,
   repair,
   restoreFound,
@@ -15,6 +14,7 @@ import {
   NO_CHAINS,
   parseTables,
 } from '../../../../../../src/linux/firewall/iptables/iptables-text.ts';
+import { hasDockerRules } from '../../../../../../src/linux/firewall/iptables/iptables-variant.ts';
 import { restore, save, type Table } from '../../../../../support/fakes/iptables-restore-model.ts';
 
 const parseFilterTable = (saved: string): ChainTable => parseTables(saved).get('filter') ?? NO_CHAINS;

@@ -1,8 +1,9 @@
 import { expect, test } from 'vitest';
 import { TsflannelError } from '../../../../../src/lib/errors.ts';
 import type { Exec, ExecResult } from '../../../../../src/linux/firewall/exec.ts';
-import { saveIptables } from '../../../../../src/linux/firewall/iptables/iptables-save.ts';
-import { REBUILT_NOTE } from '../../../../../src/linux/firewall/iptables/restored-tables.ts';
+import { RulesReader } from '../../../../../src/linux/firewall/read/rules-reader.ts';
+import type { UsualTables } from '../../../../../src/linux/firewall/read/ruleset.ts';
+import { NO_INDEX } from '../../../../../src/linux/firewall/table-index.ts';
 
 const DONE: ExecResult = { code: 0, stdout: '', stderr: '' };
 const NO_MODULE = { ...DONE, stderr: 'Warning: Extension conntrack revision 0 not supported' };
@@ -13,28 +14,41 @@ interface Host {
   readonly help?: ExecResult;
   /** The table and the name of a chain that nft lists. */
   readonly chain?: readonly [string, string];
+  /** A rule of that chain, which makes nft list the table too. */
+  readonly rule?: string;
   readonly legacyBytes?: number;
 }
 
-function save({ saved, help = DONE, chain, legacyBytes }: Host): ReturnType<typeof saveIptables> {
-  const run: Exec = async ([tool]) => {
-    if (tool === 'nft')
-      return { ...DONE, stdout: chain ? `table ip ${chain[0]} {\nchain ${chain[1]} {\n}\n}\n` : '' };
+function save({ saved, help = DONE, chain, rule, legacyBytes }: Host): Promise<UsualTables> {
+  const listing = chain ? `table ip ${chain[0]} {\nchain ${chain[1]} {\n${rule ?? ''}\n}\n}\n` : '';
+  const run: Exec = async ([tool, ...args]) => {
+    if (tool === 'nft') return { ...DONE, stdout: args.includes('chains') || rule ? listing : '' };
+    if (args.includes('-S')) return { ...DONE, code: 1 };
     if (saved === null) throw TsflannelError.of('firewall-tool-missing', 1, 'Missing.', 'Install it.');
     return tool === 'iptables-save' ? { ...DONE, stdout: saved } : help;
   };
   const legacy = legacyBytes === undefined ? [] : [{ name: 'filter', bytes: legacyBytes, hookBytes: [] }];
-  return saveIptables(run, 4, { legacyTables: () => legacy });
+  return new RulesReader(run, null, { index: { ...NO_INDEX, legacyTables: () => legacy } }).iptables(4);
 }
 
 const incompatible = (table: string): string => `# Table \`${table}' is incompatible, use 'nft' tool.\n`;
 
 test.each<[string, Host, string | null, readonly string[]]>([
   ['a complete iptables', { saved: '' }, null, []],
-  ['a rule with the match', { saved: '-A A -m conntrack --ctstate NEW', help: NO_MODULE }, null, []],
+  [
+    'a rule with the match',
+    { saved: '*filter\n:A -\n-A A -m conntrack --ctstate NEW', help: NO_MODULE },
+    null,
+    [],
+  ],
   [
     'a native rule that looks alike',
-    { saved: `${REBUILT_NOTE}\n-A A -m conntrack `, help: NO_MODULE },
+    {
+      saved: incompatible('filter'),
+      chain: ['filter', 'DOCKER'],
+      rule: 'ct state new accept',
+      help: NO_MODULE,
+    },
     'modules',
     [],
   ],
