@@ -1,13 +1,21 @@
 /**
- * Notices changes to the firewall rules of this host without reading the rules and without starting a process. For
- * nftables and iptables-nft the kernel counts transactions and sends events. iptables-legacy has no events, so its tables
- * are polled. Sysctls that hold for all interfaces, such as forwarding, are watched too.
+ * Notices changes to the firewall rules of this host, and to sysctls such as forwarding, without reading the rules and
+ * without starting a process.
+ *
+ * A caller keeps a *fingerprint* of the rules that it depends on, and works again when that differs:
+ *
+ *     generation      every transaction of nftables and iptables-nft, counted by the kernel itself
+ *     hostState       all rules but those that change with containers and Services
+ *     iptablesState   iptables' tables, or one of them, in both variants
+ *     servicesState   the addresses and ports of kube-proxy's Services in iptables
+ *     versionOf       one table of nftables
+ *
+ * All but `generation` ignore the changes on which no decision depends (transaction.ts).
  */
-import { TICK_MS, untilTick } from '../../../raft/tick.ts';
-import { Worker } from '../../lib/async/worker.ts';
+import { rethrow, Worker } from '../../lib/async/worker.ts';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
-import { FAMILIES, type Family } from '../../lib/net/ip.ts';
-import { type LegacyTableInfo, LegacyTables } from '../netlink/firewall/legacy-tables.ts';
+import type { Family } from '../../lib/net/ip.ts';
+import type { LegacyTableInfo } from '../netlink/firewall/legacy-tables.ts';
 import { MisprintedRules, type Misprints } from '../netlink/firewall/misprinted-rules.ts';
 import {
   ManyRanges,
@@ -16,32 +24,19 @@ import {
   type SetName,
   type TableInfo,
 } from '../netlink/firewall/nftables.ts';
-import {
-  type NftablesEvent,
-  NftablesEvents,
-  type NftablesListener,
-} from '../netlink/firewall/nftables-events.ts';
+import { NftablesEvents, type NftablesListener } from '../netlink/firewall/nftables-events.ts';
 import { SettingEvents } from '../netlink/routing/setting-events.ts';
 import { KUBE_PROXY_TABLE } from './kube-proxy.ts';
+import { LegacyWatch } from './legacy-watch.ts';
 import { IPTABLES_TABLES } from './nft/nft-chains.ts';
-import { CONTAINER_TABLES, isOwnTable, TABLE_FAMILIES, type TableFamily } from './nft/nft-description.ts';
-import { SERVICES, subjectOf, Transaction } from './transaction.ts';
+import { isOwnTable, type TableFamily } from './nft/nft-description.ts';
+import { SERVICES, subjectOf } from './transaction.ts';
+import { HOST, subjectsOf, TransactionCounts } from './transaction-counts.ts';
 
-/** How often the sizes of iptables-legacy's tables are read. A flush, and each rule that comes or goes, changes them. */
-const LEGACY_PERIOD_MS = TICK_MS / 2;
-/** How often a host without any table of iptables-legacy, as most hosts are, is checked for a first one. */
-const NO_LEGACY_PERIOD_MS = 1_000;
-/** Every eighth poll reads iptables-legacy's tables whole, because a changed chain policy leaves their size the same. */
-const POLLS_PER_DIGEST = 8;
 /** The wait after a change for further ones: a script flushes one table after the other. */
 const SETTLE_MS = 10;
 /** The least time between two calls of the listeners. Docker makes the rules of one container in a dozen transactions. */
 const PAUSE_MS = 500;
-
-/**
- * The tables and groups of tables ("subjects") that change with containers. The host's own rules do not depend on them.
- */
-const CONTAINER_SUBJECTS: ReadonlySet<string> = new Set([...subjectsOf(CONTAINER_TABLES), SERVICES]);
 
 /** What a `RulesetWatch` tells its users. */
 export type RuleChanges = Pick<RulesetWatch, keyof RulesetWatch>;
@@ -50,53 +45,29 @@ export class RulesetWatch {
   readonly #generation = new NftablesGeneration();
   readonly #ranges = new ManyRanges();
   readonly #rules = new MisprintedRules();
-  /** The cache of `misprints()`, by table and `isOld`. Each entry is valid for one version of its table. */
-  readonly #misprints = new Map<string, { readonly version: number; readonly found: Misprints }>();
+  readonly #counts = new TransactionCounts();
   readonly #events: NftablesEvents;
-  /** How many transactions have touched each subject, which is a table or a group of tables. */
-  readonly #transactions = new Map<string, number>();
-  /** The transaction whose end has not arrived yet. */
-  #pending = new Transaction();
-  /** The chains of `ignoreChains`, by the subject of their table. */
-  readonly #ignored = new Map<string, readonly string[]>();
   readonly #settings: SettingEvents;
-  readonly #legacy = new Map<Family, LegacyTables>();
+  readonly #legacy: LegacyWatch;
   readonly #listeners = new Set<() => void>();
-  readonly #poller: Worker;
   readonly #notifier = new Worker({ run: async () => this.#notify(), onError: rethrow });
-  /** How many transactions have touched a table outside `CONTAINER_SUBJECTS`. */
-  #hostTransactions = 0;
-  #losses = 0;
-  #legacySizes = '';
-  #legacyDigests: string;
-  #polls = 0;
-  #failedReads = 0;
   #notifiedAtMs = Number.NEGATIVE_INFINITY;
 
   private constructor(bufferBytes?: number) {
     const listener: NftablesListener = {
-      onEvent: (event) => this.#note(event),
-      onCommit: () => this.#commit(),
+      onEvent: (event) => this.#counts.add(event),
+      onCommit: () => {
+        this.#counts.commit();
+        this.#changed();
+      },
       onLoss: () => {
-        this.#ignored.clear();
-        this.#pending = new Transaction();
-        this.#losses += 1;
+        this.#counts.noteLoss();
         this.#changed();
       },
     };
     this.#events = new NftablesEvents(listener, bufferBytes);
     this.#settings = SettingEvents.open(() => this.#changed());
-    for (const family of FAMILIES) {
-      const tables = LegacyTables.open(family);
-      if (tables !== null) this.#legacy.set(family, tables);
-    }
-    this.#legacyDigests = this.#readLegacy('digest');
-    this.#poller = new Worker({
-      run: async () => this.#pollLegacy(),
-      intervalMs: NO_LEGACY_PERIOD_MS,
-      onError: rethrow,
-    });
-    this.#poller.wake(LEGACY_PERIOD_MS);
+    this.#legacy = new LegacyWatch(() => this.#changed());
   }
 
   /** Watches the network namespace of the calling thread. `bufferBytes` is the room for unread events. Throws TsflannelError. */
@@ -110,49 +81,32 @@ export class RulesetWatch {
     }
   }
 
-  /**
-   * A fingerprint of this host's firewall rules. It ignores changes to `CONTAINER_SUBJECTS`, and those that
-   * transaction.ts treats as irrelevant.
-   */
+  generation(): number {
+    return this.#generation.read();
+  }
+
   hostState(): string {
-    this.#events.deliver();
-    this.#legacyDigests = this.#readLegacy('digest');
-    return `${this.#hostTransactions + this.#losses}\n${this.#legacyDigests}`;
+    return `${this.#count([HOST])}\n${this.#legacy.digest()}`;
   }
 
-  /** Like `hostState`, but only for one or all of iptables' tables, in any family and in both variants. */
   iptablesState(table?: string): string {
-    const subjects = subjectsOf(table === undefined ? IPTABLES_TABLES : [table]);
-    this.#events.deliver();
-    // For iptables-legacy's `nat`, use only sizes: hashing a table with thousands of Services would take too long.
-    const natOutline = table === 'nat' ? this.#legacyNat().map(({ hookBytes }) => hookBytes) : [];
-    return `${subjects.map((subject) => this.#version(subject))}\n${this.#readLegacy('digest')}\n${natOutline}`;
+    const count = this.#count(subjectsOf(table === undefined ? IPTABLES_TABLES : [table]));
+    const natHooks = table === 'nat' ? this.#legacy.natTables().map(({ hookBytes }) => hookBytes) : [];
+    return `${count}\n${this.#legacy.digest()}\n${natHooks}`;
   }
 
-  /** A fingerprint of the addresses and ports of kube-proxy's Services in iptables. */
   servicesState(): string {
-    this.#events.deliver();
-    return `${this.#version(SERVICES)} ${this.#legacyNat().map(({ bytes }) => bytes)}`;
+    return `${this.#count([SERVICES])} ${this.#legacy.natTables().map(({ bytes }) => bytes)}`;
   }
 
-  /**
-   * A table's version. It rises by one with each transaction that touches the table or its group, and by more when
-   * events were lost.
-   */
+  /** Rises by one with each transaction that touches the table's subject, and by more when events were lost. */
   versionOf(family: Family | TableFamily, name: string): number {
-    this.#events.deliver();
-    return this.#version(subjectOf(NFPROTO[family], name));
+    return this.#count([subjectOf(NFPROTO[family], name)]);
   }
 
   /** Keeps changes to these chains of iptables-nft's table `filter` out of all fingerprints, while the table has this version. */
   ignoreChains(family: Family, chains: readonly string[], version: number): void {
-    if (this.versionOf(family, 'filter') === version)
-      this.#ignored.set(subjectOf(NFPROTO[family], 'filter'), chains);
-  }
-
-  /** The ruleset's generation, which rises by one with each transaction of nftables and iptables-nft. */
-  generation(): number {
-    return this.#generation.read();
+    if (this.versionOf(family, 'filter') === version) this.#counts.ignore(NFPROTO[family], chains);
   }
 
   /** True if nftables has no such table, so that no tool has to be started to list it. */
@@ -169,19 +123,9 @@ export class RulesetWatch {
     return this.#generation.tables();
   }
 
-  /**
-   * The rules of an iptables table that iptables-save prints incorrectly, cached until the table changes. `isOld`
-   * means iptables 1.8.7 or earlier.
-   */
-  async misprints(family: Family, table: string, isOld: boolean): Promise<Misprints> {
-    const key = `${subjectOf(NFPROTO[family], table)} ${isOld}`;
-    const version = this.versionOf(family, table);
-    const known = this.#misprints.get(key);
-    if (known?.version === version) return known.found;
-
-    const found = await this.#rules.read(family, table, isOld);
-    this.#misprints.set(key, { version, found });
-    return found;
+  /** The rules of a table that iptables-save misprints. `isOld` means iptables 1.8.7 or earlier. */
+  misprints(family: Family, table: string, isOld: boolean): Promise<Misprints> {
+    return this.#rules.read(family, table, isOld);
   }
 
   /** Whether other programs have, or have had, thousands of ranges in their nftables sets, as in geo-blocking. */
@@ -192,12 +136,12 @@ export class RulesetWatch {
   }
 
   legacyTables(family: Family): readonly LegacyTableInfo[] {
-    return this.#legacy.get(family)?.list() ?? [];
+    return this.#legacy.tables(family);
   }
 
   /** True if iptables-legacy has neither a `filter` nor a `raw` table, in any address family. */
   lacksLegacyTables(): boolean {
-    return this.#legacy.size > 0 && this.#readLegacy('outline').trim() === '';
+    return this.#legacy.isUnused();
   }
 
   /** Whether a sysctl has changed since the last call. */
@@ -212,62 +156,20 @@ export class RulesetWatch {
   }
 
   close(): void {
-    // Both tasks are synchronous, so there is no run to wait for.
-    for (const worker of [this.#poller, this.#notifier]) void worker.close();
+    // The task is synchronous, so there is no run to wait for.
+    void this.#notifier.close();
     this.#generation.close();
     this.#ranges.close();
     this.#rules.close();
     this.#events.close();
     this.#settings.close();
-    for (const tables of this.#legacy.values()) tables.close();
+    this.#legacy.close();
   }
 
-  #note(event: NftablesEvent): void {
-    const { family, table, chain } = event;
-    const isIgnored = table === 'filter' && this.#ignored.get(subjectOf(family, table))?.includes(chain);
-    if (!isIgnored) this.#pending.add(event);
-  }
-
-  #commit(): void {
-    const { subjects } = this.#pending;
-    this.#pending = new Transaction();
-    for (const subject of subjects) {
-      this.#transactions.set(subject, (this.#transactions.get(subject) ?? 0) + 1);
-      this.#ignored.delete(subject);
-    }
-    if ([...subjects].some((subject) => !CONTAINER_SUBJECTS.has(subject))) this.#hostTransactions += 1;
-    this.#changed();
-  }
-
-  #version(subject: string): number {
-    return (this.#transactions.get(subject) ?? 0) + 2 * this.#losses;
-  }
-
-  #legacyNat(): readonly LegacyTableInfo[] {
-    return FAMILIES.flatMap((family) => this.legacyTables(family)).filter(({ name }) => name === 'nat');
-  }
-
-  #pollLegacy(): void {
-    const sizes = this.#readLegacy('outline');
-    if (sizes.trim() !== '') this.#poller.wake(untilTick(LEGACY_PERIOD_MS, LEGACY_PERIOD_MS));
-    this.#polls += 1;
-    if (sizes === this.#legacySizes && this.#polls % POLLS_PER_DIGEST !== 0) return;
-    this.#legacySizes = sizes;
-    const before = this.#legacyDigests;
-    this.#legacyDigests = this.#readLegacy('digest');
-    if (this.#legacyDigests !== before) this.#changed();
-  }
-
-  /**
-   * Reads the sizes or digests of iptables-legacy's tables. The read fails if a table grows meanwhile; a unique text is
-   * then returned, so that callers see a change.
-   */
-  #readLegacy(detail: 'outline' | 'digest'): string {
-    try {
-      return [...this.#legacy.values()].map((tables) => tables[detail]()).join('\n');
-    } catch {
-      return `changing ${++this.#failedReads}`;
-    }
+  /** The transactions of these subjects, including those whose events are still unread. */
+  #count(subjects: readonly string[]): number {
+    this.#events.deliver();
+    return subjects.reduce((sum, subject) => sum + this.#counts.of(subject), 0);
   }
 
   #changed(): void {
@@ -278,12 +180,4 @@ export class RulesetWatch {
     this.#notifiedAtMs = performance.now();
     for (const listener of [...this.#listeners]) listener();
   }
-}
-
-function subjectsOf(tables: readonly string[]): readonly string[] {
-  return tables.flatMap((table) => TABLE_FAMILIES.map((family) => subjectOf(NFPROTO[family], table)));
-}
-
-function rethrow(error: unknown): never {
-  throw error;
 }

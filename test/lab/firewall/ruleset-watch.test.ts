@@ -1,7 +1,9 @@
 /** A firewall with a RulesetWatch on a real kernel: it repairs damage when it is told of it, and is idle otherwise. */
 
+import { execFileSync } from 'node:child_process';
+import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { afterAll, describe, expect, test } from 'vitest';
+import { afterAll, describe, expect, test, vi } from 'vitest';
 import { FastPath } from '../../../src/dataplane/fast-path/fast-path.ts';
 import type { Outcome } from '../../../src/linux/firewall/outcome.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
@@ -135,6 +137,20 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
     agent.commands.length = 0;
     await agent.firewall.apply(CONFIG);
     expect(agent.commands).toEqual([]);
+  });
+
+  test('a change is reported even if a caller has taken its fingerprint first', {
+    concurrent: false,
+  }, async (context) => {
+    const other = inNamespace(host.netns, () => RulesetWatch.open());
+    context.onTestFinished(() => other.close());
+    const reported = vi.fn();
+    other.onChange(reported);
+    // The change is synchronous, so that no poll comes between it and the fingerprint.
+    const rule = '--wait -A INPUT -s 192.0.2.2 -j DROP'.split(' ');
+    inNamespace(host.netns, () => execFileSync(join(host.tools, `iptables-${variant}`), rule));
+    other.hostState();
+    await eventually('the report', () => reported.mock.calls[0]);
   });
 
   test('the ruleset generation increases by one per transaction, regardless of its size', {
