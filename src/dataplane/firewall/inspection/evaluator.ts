@@ -185,63 +185,82 @@ function walkFrom(base: BaseChain, packet: RoutedPacket): Walk {
     possiblyAccepted: false,
     undecided: [],
   };
-  step(walk, base.name, true, 0);
+  walkChain(walk, { chain: base.name, depth: 0, isCertain: true });
   return walk.end === 'none' && base.dropPolicy !== null
     ? { ...walk, end: 'drop', rule: base.label + base.dropPolicy }
     : walk;
 }
 
-/**
- * Follows the packet through the rules of one chain. `certain` is false if the packet may not get here. Returns whether the
- * packet may leave the chain without a verdict.
- */
-function step(walk: Walk, chain: string, certain: boolean, depth: number): boolean {
+/** A point on a packet's way. */
+interface Position {
+  readonly chain: string;
+  /** The number of jumps from the base chain. */
+  readonly depth: number;
+  /** False if the packet may not get here. */
+  readonly isCertain: boolean;
+}
+
+/** Follows the packet through the rules of one chain. Returns whether it may leave the chain without a verdict. */
+function walkChain(walk: Walk, start: Position): boolean {
   let mayHaveReturned = false;
   let decidingRules = 0;
-  for (const rule of walk.base.rulesOf(chain) ?? []) {
-    const { conditions, action, text } = rule;
-    if (action.kind !== 'continue') decidingRules += 1;
-    const match = matchPacket(conditions, walk.packet);
+  for (const rule of walk.base.rulesOf(start.chain) ?? []) {
+    const decides = rule.action.kind !== 'continue';
+    if (decides) decidingRules += 1;
+    const match = matchPacket(rule.conditions, walk.packet);
     if (match === 'no') continue;
-    if ((match === 'maybe' && action.kind !== 'continue') || isNotrack(rule)) walk.undecided.push(rule);
-    const sure = certain && !mayHaveReturned && match === 'yes';
-    const quote = walk.base.label + text;
-    switch (action.kind) {
-      case 'continue':
-      case 'dnat':
-      case 'snat':
-        continue;
-      case 'return':
-        mayHaveReturned = true;
-        break;
-      case 'accept':
-        if (sure) walk.end = 'accept';
-        else walk.possiblyAccepted = true;
-        break;
-      case 'drop':
-        if (sure) [walk.end, walk.rule, walk.chain] = ['drop', quote, chain];
-        else walk.possibleDrop ??= { text, chain };
-        break;
-      case 'unknown':
-        noteUnknownVerdict(walk, rule, chain);
-        continue;
-      case 'jump':
-      case 'goto': {
-        const isKnown = depth < DEPTH_MAX && walk.base.rulesOf(action.chain) !== undefined;
-        if (!isKnown) noteUnknownVerdict(walk, rule, chain);
-        const mayReturn = !isKnown || step(walk, action.chain, sure, depth + 1);
-        if (mayReturn && action.kind === 'goto') mayHaveReturned = true;
-      }
-    }
-    if (walk.end === 'drop') walk.path = [rule, ...walk.path];
-    // Suggest a place for an overriding accept. A chain that only logs and drops may be shared by many rules,
-    // so its caller is used instead.
-    if (walk.end === 'drop' && (decidingRules > 1 || depth === 0))
-      walk.place ??= walk.base.placeOf(chain, text);
-    // Only after a jump does a packet that matched come back to this chain.
-    if (walk.end !== 'none' || (match === 'yes' && action.kind !== 'jump')) return mayHaveReturned;
+    if ((match === 'maybe' && decides) || isNotrack(rule)) walk.undecided.push(rule);
+
+    const isCertain = start.isCertain && !mayHaveReturned && match === 'yes';
+    const next = applyAction(walk, rule, { ...start, isCertain });
+    if (walk.end === 'drop') noteWayToDrop(walk, rule, start, decidingRules === 1);
+    if (next === 'caller') mayHaveReturned = true;
+    if (walk.end !== 'none' || (match === 'yes' && next !== 'next rule')) return mayHaveReturned;
   }
   return true;
+}
+
+/** Records what a rule does to a packet that matches it, and returns where that packet may go on. */
+function applyAction(walk: Walk, rule: ForeignRule, position: Position): 'next rule' | 'caller' | 'nowhere' {
+  const { action, text } = rule;
+  const { chain, isCertain } = position;
+  switch (action.kind) {
+    case 'continue':
+    case 'dnat':
+    case 'snat':
+      return 'next rule';
+    case 'unknown':
+      noteUnknownVerdict(walk, rule, chain);
+      return 'next rule';
+    case 'return':
+      return 'caller';
+    case 'accept':
+      if (isCertain) walk.end = 'accept';
+      else walk.possiblyAccepted = true;
+      return 'nowhere';
+    case 'drop':
+      if (isCertain) [walk.end, walk.rule, walk.chain] = ['drop', walk.base.label + text, chain];
+      else walk.possibleDrop ??= { text, chain };
+      return 'nowhere';
+    case 'jump':
+    case 'goto': {
+      const target = { chain: action.chain, depth: position.depth + 1, isCertain };
+      const isKnown = target.depth <= DEPTH_MAX && walk.base.rulesOf(target.chain) !== undefined;
+      if (!isKnown) noteUnknownVerdict(walk, rule, chain);
+      const mayReturn = !isKnown || walkChain(walk, target);
+      if (action.kind === 'jump') return 'next rule';
+      return mayReturn ? 'caller' : 'nowhere';
+    }
+  }
+}
+
+/**
+ * Adds a rule to the way to a drop, and suggests a place for an overriding accept. A chain whose first deciding rule
+ * leads to the drop, as one that only logs and drops, may be shared by many rules, so its caller is used instead.
+ */
+function noteWayToDrop(walk: Walk, rule: ForeignRule, { chain, depth }: Position, isFirst: boolean): void {
+  walk.path = [rule, ...walk.path];
+  if (!isFirst || depth === 0) walk.place ??= walk.base.placeOf(chain, rule.text);
 }
 
 function noteUnknownVerdict(walk: Walk, rule: ForeignRule, chain: string): void {
