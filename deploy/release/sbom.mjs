@@ -62,6 +62,6 @@ function levelDbVersion() {
 
 /** A UUID that follows from the content, where npm's is random. */
 function serialNumberOf(content) {
-  const hash = hash('sha256', JSON.stringify(content));
-  return `urn:uuid:${hash.replace(/^(.{8})(.{4}).(.{3}).(.{3})(.{12}).*/, '$1-$2-8$3-8$4-$5')}`;
+  const digest = hash('sha256', JSON.stringify(content));
+  return `urn:uuid:${digest.replace(/^(.{8})(.{4}).(.{3}).(.{3})(.{12}).*/, '$1-$2-8$3-8$4-$5')}`;
 }
