@@ -259,9 +259,12 @@ describe('on a host whose rules worked before', () => {
     expect([firewall.protection.unfiltered, closedNetworks()]).toEqual([[4], [SHOP, BACK]]);
   });
 
-  test('a new network whose rules are refused leaves the others up to date', async () => {
+  test.each([
+    ['alone', /tsf-internal/],
+    ['with an optional part', /tsf-internal|maxseg/],
+  ])('a new network whose rules are refused %s leaves the others up to date', async (_, rules) => {
     await firewall.apply(withNetworks(ENCRYPTED, [SHOP]));
-    refused = /tsf-internal/;
+    refused = rules;
     const families = ENCRYPTED.families.map((one) =>
       one.named ? { ...one, clearTextPeers: [toIp('192.0.2.99')] } : one,
     );

@@ -110,7 +110,7 @@ export class Isolation {
   }
 
   /**
-   * Installs the isolation table. Its last variant has only the established networks, in case the kernel rejects a new
+   * Installs the isolation table. Its last variants have only the established networks, in case the kernel rejects a new
    * network's rules.
    */
   #setTable(
@@ -119,8 +119,10 @@ export class Isolation {
     established: readonly string[],
   ): Promise<Installed<Variant>> {
     const hasOldAndNew = established.length > 0 && established.length < localNetworks(config).length;
+    const withoutNew = hasOldAndNew ? variantsOf(withNetworks(config, established)) : [];
     return this.#table.set<Variant>(
-      [...variantsOf(config), ...(hasOldAndNew ? [{ config: withNetworks(config, established) }] : [])],
+      // These have no `effect`, because the closed network is the failure to report.
+      [...variantsOf(config), ...withoutNew.map((variant) => ({ config: variant.config }))],
       (variant) => isolationTables(variant.config, links),
       [stampingBridgeFilterTable(vxlanIdOf(config))],
     );
