@@ -12,20 +12,25 @@ DEFAULT_PREFIX=/usr/local
 UNIT=/etc/systemd/system/tsflannel.service
 DOWNLOAD_BYTES_MAX=268435456
 PREFIX_CHARS_MAX=200
+# Less than the archive and its unpacked files take together.
+FREE_MEGABYTES_MIN=180
 
 usage() {
   cat <<'END'
 Usage: install.sh [--sha256 CHECKSUM] [--wait SECONDS] [--prefix DIR] [SOURCE]
+       install.sh --check [--prefix DIR]
        install.sh --uninstall
 
 SOURCE is the path or URL of tsflannel-VERSION-linux-CPU.tar.gz. It may also be the
 directory of a release (a URL that ends in /); the archive for this host is then chosen.
-The default is the directory of this script.
+The default is the directory of this script. Where apt is present, the script also installs
+the package libatomic1 if it is missing, because Node needs it.
 
   --sha256 CHECKSUM  the archive's checksum (default: from SHA256SUMS beside the archive)
   --wait SECONDS     if the service is enabled or running, fail unless the host is healthy within this time
   --prefix DIR       install into DIR/lib/tsflannel, DIR/bin and DIR/share, as with /opt where /usr/local
                      is read-only (default: as the installed release, or else /usr/local)
+  --check            only check that tsflannel can be installed here; needs neither root nor an archive
   --uninstall        remove only the program and the service; the host's keys and subnet stay.
                      To leave the cluster and remove everything, run "tsflannel uninstall"
 END
@@ -35,6 +40,7 @@ say() { printf '%s\n' "$@"; }
 warn() { say "$@" >&2; }
 fail() { warn "$@"; exit 1; }
 fail_usage() { warn "$1" ''; usage >&2; exit 2; }
+is_root() { [ "$(id -u)" = 0 ]; }
 has() { command -v "$1" >/dev/null 2>&1; }
 
 # install_command NAME...: prints this distribution's command that installs the programs or libraries.
@@ -71,6 +77,45 @@ require() {
   [ $# = 0 ] || fail "Missing on this host: $*. Install with: $(install_command "$@")"
 }
 
+# lacks_library NAME: whether the loader's cache is readable and does not list it.
+lacks_library() { known=$(ldconfig -p 2>/dev/null) && [ -n "$known" ] && ! say "$known" | grep -qF "$1 ("; }
+
+# apt_get ARGUMENT...: asks nothing, and restarts no service, as Ubuntu's needrestart otherwise would.
+apt_get() { DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 apt-get -qq -o APT::Get::Remove=false -o DPkg::Lock::Timeout=120 "$@" 9<&-; }
+
+# with_lists FUNCTION APT-OPTION...: runs the function, and once more after updating apt's package lists, which are
+# empty or outdated on a new server. Prints apt's errors if that fails too.
+with_lists() {
+  attempt=$1
+  shift
+  "$attempt" "$@" >/dev/null 2>&1 || { apt_get "$@" update >&2 || true; "$attempt" "$@" >/dev/null; }
+}
+
+install_libatomic() { apt_get install -y libatomic1; }
+download_libatomic() { apt_get "$@" --simulate install libatomic1 && apt_get "$@" download libatomic1; }
+fail_for_libatomic() { fail 'Node needs the package libatomic1, which apt cannot get. Fix the error above, or install that package by hand.'; }
+
+# Debian and Ubuntu come without libatomic, and Docker does not bring it.
+add_libatomic() {
+  with_lists install_libatomic || fail_for_libatomic
+  say 'Installed the package libatomic1, which Node needs.'
+}
+
+# Downloads the package into a temporary directory, if need be with package lists of its own, so that the host stays as it is.
+check_libatomic() (
+  trial=$(mktemp -d /var/tmp/tsflannel.XXXXXX)
+  trap 'rm -rf "$trial"' EXIT
+  trap 'exit 1' HUP INT TERM PIPE
+  cd "$trial"
+  mkdir -p lists/partial cache/archives/partial
+  download_libatomic >/dev/null 2>&1 || {
+    # The settings for hooks are cleared, because a hook of "update" may write anywhere.
+    say '#clear APT::Update;' >hooks.conf
+    set -- -c hooks.conf -o "Dir::State::Lists=$trial/lists" -o "Dir::Cache=$trial/cache" -o "APT::Sandbox::User=$(id -un)"
+    with_lists download_libatomic "$@" || fail_for_libatomic
+  }
+)
+
 # Sets cpu.
 check_host() {
   case $(uname -sm) in
@@ -83,6 +128,8 @@ check_host() {
     'glibc 2.2'[89]* | 'glibc 2.'[3-9][0-9]* | 'glibc '[3-9].*) ;;
     *) fail "The archive needs glibc 2.28 or later, but this host has $libc. Use npm or the container image." ;;
   esac
+  # uname names the kernel's CPU, and 32-bit Raspberry Pi OS boots a 64-bit kernel.
+  [ "$(getconf LONG_BIT)" != 32 ] || fail 'The kernel is 64-bit, but the operating system is 32-bit. Install its 64-bit edition.'
   has systemctl || fail 'This script needs systemd. Use npm or the container image.'
   # shellcheck disable=SC2046 # one argument for each program
   require $(missing tar gzip flock)
@@ -122,16 +169,31 @@ check_prefix() {
   [ -z "$foreign" ] || fail "$foreign was not installed by this script. Move it away, or use another --prefix."
 }
 
-# can_create DIRECTORY: whether it, or its nearest parent that exists, is writable.
+# nearest PATH: prints the path, or its nearest parent that exists.
+nearest() { if [ -e "$1" ]; then say "$1"; else nearest "$(dirname "$1")"; fi; }
+
+# is_mounted OPTION DIRECTORY: of several mounts at one place, the last one counts.
+is_mounted() { findmnt -n -o OPTIONS -T "$(nearest "$2")" 2>/dev/null | tail -n 1 | tr , '\n' | grep -qx "$1"; }
+
+# can_create DIRECTORY: whether root can write to it, or to its nearest parent that exists.
 can_create() {
-  if [ -e "$1" ]; then [ -d "$1" ] && [ -w "$1" ]; else can_create "$(dirname "$1")"; fi
+  [ -d "$(nearest "$1")" ] && if is_root; then [ -w "$(nearest "$1")" ]; else ! is_mounted ro "$1"; fi
 }
 
-check_writable() {
+check_destination() {
   for directory in "$BASE" "$prefix/bin"; do
     can_create "$directory" ||
       fail "Cannot write to $directory, which is read-only. Install into another directory, as with --prefix /opt."
   done
+  ! is_mounted noexec "$BASE" || fail "$BASE is mounted noexec. Install into another directory, as with --prefix /opt."
+}
+
+# A file system that reports no size passes.
+check_space() {
+  # shellcheck disable=SC2046 # three numbers
+  set -- $(stat -f -c '%b %f %S' "$(nearest "$BASE")")
+  free=$(($2 * $3 / 1048576))
+  [ "$1" = 0 ] || [ $free -ge $FREE_MEGABYTES_MIN ] || fail "$BASE has only $free MB free. Free at least 250 MB there."
 }
 
 check_other_installations() {
@@ -208,6 +270,8 @@ fetch_archive() {
     fail "Checksum mismatch: $name has $actual, expected $checksum." 'Nothing was installed. Download it again.'
 }
 
+missing_libraries() { ldd "$work/tsflannel/bin/node" 2>/dev/null | sed -n 's/=> not found//p'; }
+
 # Unpacks the archive into a new directory, unless it is there already. Sets version and release.
 unpack() {
   { tar -tzf "$work/archive" >"$work/names" && tar -tvzf "$work/archive" >"$work/entries"; } ||
@@ -223,8 +287,9 @@ unpack() {
   case $version in '' | [!0-9]* | *[!0-9A-Za-z.+-]*) fail "$name has an invalid version. Download it again." ;; esac
   [ "$built_for" = "$cpu" ] ||
     fail "$name is for $built_for, but this host is $cpu. Use tsflannel-$version-linux-$cpu.tar.gz."
+  if has apt-get && missing_libraries | grep -q libatomic; then add_libatomic; fi
   # shellcheck disable=SC2046 # one argument for each library
-  require $(ldd "$work/tsflannel/bin/node" 2>/dev/null | sed -n 's/=> not found//p')
+  require $(missing_libraries)
 
   release=$BASE/$version-$(say "$checksum" | cut -c -12)
   if [ ! -d "$release" ]; then
@@ -242,12 +307,7 @@ unpack() {
 is_selinux_flag() { grep -qs "^$2" "/sys/fs/selinux/$1"; }
 
 why_not_run() {
-  # uname names the kernel's CPU, and 32-bit Raspberry Pi OS boots a 64-bit kernel.
-  if [ "$(getconf LONG_BIT)" = 32 ]; then
-    say 'The kernel is 64-bit, but the operating system is 32-bit. Install its 64-bit edition.'
-  elif [ ! -x "$release/bin/tsflannel" ]; then
-    say "Check that $BASE is not mounted noexec."
-  elif is_selinux_flag enforce 1 && is_selinux_flag booleans/allow_execmem 0; then
+  if is_selinux_flag enforce 1 && is_selinux_flag booleans/allow_execmem 0; then
     say 'SELinux denies Node the memory for compiled code. Allow that with "setsebool -P allow_execmem on".'
   elif is_selinux_flag enforce 1 && is_selinux_flag booleans/deny_execmem 1; then
     say 'SELinux denies Node the memory for compiled code. Allow that with "setsebool -P deny_execmem off".'
@@ -358,10 +418,24 @@ wait_until_healthy() {
   say 'The host is healthy.'
 }
 
+# Fails wherever install_release would refuse this host, as far as that shows without the archive.
+check() {
+  check_host
+  check_other_installations
+  check_destination
+  check_space
+  ! lacks_library libstdc++.so.6 || require libstdc++.so.6
+  if lacks_library libatomic.so.1; then
+    has apt-get || require libatomic.so.1
+    check_libatomic
+  fi
+  say 'tsflannel can be installed on this host.'
+}
+
 install_release() {
   check_host
   check_other_installations
-  check_writable
+  check_destination
   lock
   # The work directory is beside the releases: /tmp may be small or noexec, and files keep its SELinux label when moved.
   work=$BASE/.work created='' switching='' was_active=''
@@ -416,7 +490,9 @@ source='' checksum='' wait_seconds='' prefix='' action=install_release
 while [ $# -gt 0 ]; do
   case $1 in
     -h | --help) usage; exit ;;
-    --uninstall) action=uninstall ;;
+    --check | --uninstall)
+      [ $action = install_release ] || fail_usage 'Give only one of --check and --uninstall.'
+      action=${1#--} ;;
     --sha256 | --sha256=*)
       case $1 in *=*) checksum=${1#*=} ;; *) [ $# = 1 ] || { shift; checksum=$1; } ;; esac
       case ${#checksum}:$checksum in
@@ -443,9 +519,12 @@ case $action:$source in
       fail_usage 'Give the path or URL of an archive, or put the archive and SHA256SUMS beside install.sh.'
     [ -z "$(find "$source/." -prune -perm -002)" ] ||
       fail_usage "Anybody can write to $(cd -- "$source" && pwd). Move the release to a directory of your own, or give the path of the archive." ;;
-  uninstall:?*) fail_usage '--uninstall takes no archive.' ;;
+  check:?* | uninstall:?*) fail_usage "--$action takes no archive." ;;
 esac
-[ "$(id -u)" = 0 ] || fail 'This script needs root. Run it with sudo.'
+if ! is_root; then
+  [ "$action" = check ] || fail 'This script needs root. Run it with sudo.'
+  PATH=/usr/local/sbin # the user's own programs do not concern root
+fi
 
 umask 022
 callers_path=$PATH

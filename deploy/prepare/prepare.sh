@@ -252,6 +252,25 @@ need_minimal_root() {
     bookworm "$root.new" "$(debian_mirror)" >&2 && mv "$root.new" "$root"
 }
 
+# Debian 13's base system with Docker, sshd and sudo. As on a new server, apt has no package lists. Its only source is a
+# directory that has the package libatomic1, because a lab reaches no mirror.
+# shellcheck disable=SC2016 # mmdebstrap's hooks expand these
+need_stock_root() {
+  local root=/var/cache/tsflannel-stock-root
+  [ -d "$root" ] && return
+  need_programs mmdebstrap:mmdebstrap || return
+  say "Debian 13 with only its base system and Docker, in $root"
+  rm -rf "$root.new"
+  mmdebstrap --quiet --variant=important --aptopt="$(apt-config dump | grep '^Acquire::Check-')" \
+    --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/locale/*' \
+    --include=dbus,docker.io,docker-cli,openssh-server,sudo \
+    --customize-hook='export APT_CONFIG=$MMDEBSTRAP_APT_CONFIG; mkdir "$1/var/mirror" && cd "$1/var/mirror" &&
+      apt-get -qq -o APT::Sandbox::User=root download libatomic1 && apt-cache show libatomic1 | sed "s,^Filename: .*/,Filename: ./," >Packages' \
+    trixie "$root.new" "$(debian_mirror)" >&2 || return
+  echo 'deb [trusted=yes] copy:/var/mirror ./' >"$root.new/etc/apt/sources.list"
+  mv "$root.new" "$root"
+}
+
 need_prometheus() { releases=bookworm need_unpacked /var/cache/tsflannel-prometheus prometheus; }
 
 # The programs of docs/guides/clustered.md. They run in the root of need_example_root, which has PostgreSQL.

@@ -318,7 +318,7 @@ test('install-over-ssh.sh copies a release whose owner has a user id of Active D
   const fakes = {
     ssh: 'shift $(($# - 1)); unset TAR_OPTIONS; eval "$1"',
     sudo: '"$@"',
-    'install.sh': 'cat "$(dirname "$0")"/*.tar.gz',
+    'install.sh': '[ "$1" = --check ] || cat "$(dirname "$0")"/*.tar.gz',
   };
   for (const [name, body] of Object.entries(fakes))
     writeFileSync(join(cwd, name), `#!/bin/sh\n${body}\n`, { mode: 0o755 });

@@ -28,7 +28,7 @@ const SCRIPT = readFileSync(join(repository, 'deploy/install-over-ssh.sh'), 'utf
 );
 /** The hosts get only these programs, so that this machine's Docker or tsflannel does not count. */
 const TOOLS =
-  'cat chmod cut date dirname flock grep head mkdir mkfifo mktemp readlink rm sed setsid sh sleep stty tail tar timeout touch tr';
+  'cat chmod cut date dirname flock grep head mkdir mkfifo mktemp readlink rm sed setsid sh sleep stat stty tail tar timeout touch tr wc';
 
 /**
  * Waits for Ctrl-C if its command, followed by the earlier calls, matches the next line of the host's file `hangs`. With the
@@ -37,7 +37,7 @@ const TOOLS =
 const SSH = `#!/bin/sh
 case $* in *'-O exit'*) exec touch master-closed ;; -G*) exit ;; esac
 shift $(($# - 2))
-cd "$1"
+cd "$1" || exit 255
 if [ -s hangs ] && { echo "$2"; cat calls; } | tr '\\n' ' ' | grep -q "$(head -n 1 hangs)"; then
   sed -i 1d hangs
   [ ! -e loses-output ] || sh -c "$2" >/dev/null
@@ -73,6 +73,10 @@ case "$1 $2" in
   'token create') echo 'tsflannel join tsf1.2222222222.digest.secret 10.0.0.1' ;;
 esac`;
 
+/** Its check fails with the text of the host's file `unfit`. */
+const INSTALLER = `if [ "$1" = --check ]; then ! cat unfit >&2 2>/dev/null; exit; fi
+echo install.sh >>calls; mkdir -p usr/bin; cat ../program >usr/bin/tsflannel; chmod +x usr/bin/*`;
+
 const SETUP = 'var/lib/tsflannel/setup.json';
 const DOCKER: Files = { 'usr/sbin/dockerd': '' };
 const SERVICE: Files = { unit: '', 'run/systemd/system/.keep': '' };
@@ -106,8 +110,7 @@ beforeEach((context) => {
   directory = mkdtempSync(join(tmpdir(), 'over-ssh-'));
   write('.', {
     'install-over-ssh.sh': SCRIPT,
-    'install.sh':
-      'echo install.sh >>calls; mkdir -p usr/bin; cat ../program >usr/bin/tsflannel; chmod +x usr/bin/*',
+    'install.sh': INSTALLER,
     SHA256SUMS: 'tsflannel-1.2.3-linux-x64.tar.gz',
     'tsflannel-1.2.3-linux-x64.tar.gz': '',
     program: TSFLANNEL,
@@ -117,6 +120,7 @@ beforeEach((context) => {
     ssh: SSH,
     systemctl: SYSTEMCTL,
     id: '#!/bin/sh\necho 0',
+    nft: '#!/bin/sh',
     true: '#!/bin/sh',
     uname: '#!/bin/sh\nif [ $1 = -n ]; then cat hostname; else echo Linux x86_64; fi',
   });
@@ -296,6 +300,61 @@ describe('a host with a public address', () => {
     addHost('b', PUBLIC);
     expect(await run(line)).toMatchObject(failure(/config set AllowUnencrypted=true/));
     expect(settingsOn('a')).toEqual([]);
+  });
+});
+
+describe('the checks before any change', () => {
+  const UNFIT: Files = { ...DOCKER, unfit: 'This host has musl.\n' };
+
+  test.each(['a b c d', '--init a b c d'])('name every host that fails in "%s"', async (line) => {
+    addHost('a', DOCKER);
+    addHost('b', UNFIT);
+    addHost('d', UNFIT);
+    expect(await run(line)).toMatchObject(
+      failure(/musl.\nCheck failed at b.*at c: cannot log in.*at d.*\nNothing was changed.*: b c d\n$/s),
+    );
+    expect(['a', 'b', 'd'].flatMap(callsOn)).toEqual([]);
+  });
+
+  test('go on after a host without Docker, one with a stopped Docker, another cluster and a taken name', async () => {
+    addHost('a', FINISHED);
+    addHost('b', {});
+    addHost('c', { ...DOCKER, 'usr/bin/systemctl': '#!/bin/sh\necho loaded; echo inactive' });
+    addHost('d', { ...FINISHED, 'var/lib/tsflannel/cluster.json': '{"clusterId":"c2"}' });
+    addHost('e', { ...DOCKER, hostname: 'learner' });
+    expect(await run('--join a b c d e')).toMatchObject(
+      failure(
+        /b: Docker is not installed.*c: Docker is not running.*d: it is in cluster c2.*e: its name.*: b c d e\n$/s,
+      ),
+    );
+    expect(['a', 'b', 'c', 'd', 'e'].flatMap(callsOn)).toEqual([]);
+  });
+
+  test.each<[string, Files, RegExp]>([
+    ['a full /var/tmp', { 'usr/bin/stat': '#!/bin/sh\necho 100 0 4096' }, /no room for the archive/],
+    [
+      'a sudo that refuses',
+      { 'usr/bin/id': '#!/bin/sh\necho 1000', 'usr/bin/sudo': '#!/bin/sh\nexit 1' },
+      /sudo has refused/,
+    ],
+  ])('find %s', async (_, files, message) => {
+    write('.', { 'tsflannel-1.2.3-linux-x64.tar.gz': 'x'.repeat(2_048) });
+    addHost('a', DOCKER);
+    addHost('b', { ...DOCKER, ...files });
+    expect(await run('a b')).toMatchObject(failure(message));
+    expect(callsOn('a')).toEqual([]);
+  });
+
+  test('find a new host without nft', async () => {
+    rmSync(join(directory, 'tools/nft'));
+    addHost('a', DOCKER);
+    expect(await run('--init a')).toMatchObject(failure(/at a: nft is not installed/));
+  });
+
+  test('leave out the installer on a host that gets no installation', async () => {
+    addHost('a', { ...FINISHED, ...UNFIT });
+    addHost('b', { ...UNFIT, 'usr/bin/tsflannel': TSFLANNEL, 'usr/lib/tsflannel/bin/node': '' });
+    expect(await run('--init a b')).toMatchObject(SUCCESS);
   });
 });
 

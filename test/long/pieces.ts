@@ -354,6 +354,7 @@ export const PIECES: readonly Piece[] = [
       'docker/packages/over-ssh-cluster': ['integration/install-over-ssh', 'unit/cli/start-command'],
       'docker/packages/over-ssh-logins': ['integration/install-over-ssh'],
       'docker/packages/prefix': ['docker/packages/read-only-usr', 'unit/cli/refresh-drop-in'],
+      'docker/packages/stock-server': ['integration/install-over-ssh'],
       'docker/packages/uninstall': ['integration/cli/uninstall', 'unit/cli/uninstall/'],
     },
     longSteps: {
@@ -362,7 +363,7 @@ export const PIECES: readonly Piece[] = [
         regular: 'docker/teardown and lab/scenarios/leave-down',
       },
     },
-    needs: ['need_lab', 'need_docker', 'need_debian_ssh'],
+    needs: ['need_lab', 'need_docker', 'need_debian_ssh', 'need_stock_root'],
   },
   {
     name: 'machines',

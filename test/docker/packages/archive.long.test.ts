@@ -113,13 +113,13 @@ describe('install.sh', () => {
     expect(await files()).toBe(before);
   });
 
-  test('names the package of a library that its Node lacks, and changes nothing', async () => {
+  test('without apt, names the package of a library that its Node lacks, and changes nothing', async () => {
     const before = await files();
     const eachCopy = "for file in $(ldconfig --print-cache | sed -n 's/.*libatomic.so.1 .*=> //p'); do";
-    await root.shell(`${eachCopy} [ ! -e $file ] || mv $file $file.away; done`);
+    await root.shell(`${eachCopy} [ ! -e $file ] || mv $file $file.away; done; mv /usr/bin/apt-get /srv`);
     const result = await root.tryRun(['sh', '/srv/install.sh', archive]);
-    await root.shell(`${eachCopy} [ -e $file ] || mv $file.away $file; done`);
-    expect(result).toMatchObject(failure('Install with: apt install libatomic1'));
+    await root.shell(`${eachCopy} [ -e $file ] || mv $file.away $file; done; mv /srv/apt-get /usr/bin`);
+    expect(result).toMatchObject(failure('package manager to install libatomic1'));
     expect(await files()).toBe(before);
   });
 

@@ -195,7 +195,7 @@ describe('install-over-ssh.sh --init and --join', () => {
       rm -f /run/docker.sock /etc/init.d/docker
       systemctl daemon-reload`);
     expect(await script('--init', 'host-b', 'host-c', 'host-a', ...INIT_OPTIONS)).toMatchObject(
-      failure(/Stopped at host-c: Docker is not installed.*leave the host out/s),
+      failure(/Check failed at host-c: Docker is not installed.*leave the host out/s),
     );
     await b.shell('test ! -e /var/lib/tsflannel/cluster.json');
     expect(await script('--init', 'host-b', 'host-a', ...INIT_OPTIONS)).toMatchObject({ code: 0 });
@@ -266,7 +266,7 @@ describe('install-over-ssh.sh --init and --join', () => {
       ['--join', 'host-a', 'host-c', 'host-d'],
     ])
       expect(await script(...words)).toMatchObject(
-        failure(/Stopped at host-d: it is in cluster \w+, but host-a .*\n.*"tsflannel leave"/),
+        failure(/Check failed at host-d: it is in cluster \w+, but host-a .*\n.*"tsflannel leave"/),
       );
     expect(await script('--join', 'host-d', 'host-c')).toMatchObject(failure(/its agent is not running/));
     await c.shell('test ! -e /var/lib/tsflannel/cluster.json');

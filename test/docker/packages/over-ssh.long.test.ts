@@ -44,9 +44,9 @@ describe('install-over-ssh.sh', () => {
   const uploads = (): Promise<string> => a.shell('find /var/tmp -maxdepth 1 -user alice');
   const failure = (pattern: RegExp): object => ({ code: 1, stderr: expect.stringMatching(pattern) });
 
-  test('stops at a host that refuses the login', async () => {
-    const result = await install('-o', 'BatchMode=yes', 'nobody@a', 'b');
-    expect(result).toMatchObject(failure(/Stopped at nobody@a: cannot log in.*\nNot changed: b\n$/));
+  test('changes no host if one refuses the login', async () => {
+    const result = await install('-o', 'BatchMode=yes', 'b', 'nobody@a');
+    expect(result).toMatchObject(failure(/at nobody@a: cannot log in.*\nNothing was changed.*: nobody@a\n$/));
     await b.shell('test ! -e /usr/local/lib/tsflannel');
   });
 
@@ -166,7 +166,7 @@ describe('install-over-ssh.sh', () => {
 
   test('sudo asks for its password on a terminal, and fails without one', async () => {
     await a.shell("echo 'alice ALL=ALL' >/etc/sudoers.d/alice");
-    expect(await install('a')).toMatchObject(failure(/a password is required\nStopped at a/));
+    expect(await install('a')).toMatchObject(failure(/a password is required\nCheck failed at a/));
     expect(await uploads()).toBe('');
 
     const line = [...command, 'a'].map((word) => `'${word}'`).join(' ');

@@ -21,7 +21,7 @@ const SCRIPTS = [
 ];
 /** The only programs of this machine that the scripts find. */
 const TOOLS =
-  'awk bash cat cp dirname find grep id ls mkdir mktemp mv rm sed sh sha256sum sleep sort tail tar touch';
+  'awk bash cat cp dirname find grep id ls mkdir mktemp mv rm sed sh sha256sum sleep sort stat tail tar touch wc';
 
 /** Its installer prints the text of src/main.ts. It first runs the file `during-build`, if there is one. */
 const RELEASE = `set -e
