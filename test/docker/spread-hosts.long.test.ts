@@ -165,6 +165,22 @@ test('a hook that hangs ends after the command is killed, and the service runs',
   );
 });
 
+test('a hook that hangs is named and ended after --timeout, in a move and in --leave', async () => {
+  const hooks = [{ command: ['true'] }, { command: ['sh', '-c', 'while echo draining; do sleep 0.1; done'] }];
+  const project = await runningOn('a', 'slow', { pre_stop: hooks });
+  for (const [on, words] of [
+    ['b', 'b --data-from a'],
+    ['a', '--leave'],
+  ] as const) {
+    expect(await project.refusal(on, `${words} --yes --timeout 20s`)).toMatchObject({
+      code: 'timed-out',
+      text: expect.stringContaining('pre_stop hook 2 of slow-db-1 has not ended after 20 s'),
+    });
+    expect(await project.shell('a', 'docker top slow-db-1 -o pid,args')).not.toContain('draining');
+    expect(await project.exec('a', 'db', 'cat /data/rows')).toBe('newest\n');
+  }
+});
+
 test('after a first move, why and --undo on the old host lead to no second database', async () => {
   const project = await runningOn('a', 'first', {}, { web: box(IDLE) });
   await project.shell('b', 'tsflannel spread a=web b=db --data-from a --yes');
