@@ -1,5 +1,5 @@
 /** Recognizes a release's unit that a user of npm has copied by hand, so that `service install` may replace it. Pure. */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 
 /** The SHA-256 digests of deploy/tsflannel.service in all releases. */
 const RELEASED: ReadonlySet<string> = new Set([
@@ -13,5 +13,5 @@ const RELEASED: ReadonlySet<string> = new Set([
 ]);
 
 export function isCopiedUnit(text: string): boolean {
-  return RELEASED.has(createHash('sha256').update(text).digest('hex'));
+  return RELEASED.has(hash('sha256', text));
 }

@@ -2,7 +2,7 @@
  * Recognizes the earlier formats of Docker's drop-in, which `docker-opts --refresh` converts. That of the first release has
  * no checksum, and appends the lease's options to the command. From 0.2.0 to 0.9.0, a shell around dockerd adds them. Pure.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 
 /** The SHA-256 digests of the first release's drop-ins, without the path and command that differ between hosts. */
 const DIGESTS: ReadonlySet<string> = new Set([
@@ -27,7 +27,7 @@ export function isOfFirstRelease(found: string, command: string): boolean {
   );
   const [, path = ''] = /^EnvironmentFile=-(.*)$/m.exec(text) ?? [];
   const common = text.replace(`\nExecStart=${withoutAdded(command)} `, '\nExecStart= ').replaceAll(path, '');
-  return DIGESTS.has(createHash('sha256').update(common).digest('hex'));
+  return DIGESTS.has(hash('sha256', common));
 }
 
 /** The ExecStart that 0.2.0 to 0.9.0 wrote for a command. */

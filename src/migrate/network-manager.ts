@@ -1,5 +1,5 @@
 /** Recognizes NetworkManager's files of the releases up to 0.10.0, which add to `unmanaged-devices`, and are replaced. Pure. */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 
 /** The SHA-256 digests of the file for docker0, and of two versions of the file for tsflannel's devices. */
 const DIGESTS: readonly string[] = [
@@ -10,5 +10,5 @@ const DIGESTS: readonly string[] = [
 
 /** Whether the text is such a file, unedited. Null stands for a missing file. */
 export function isFormerNetworkManagerFile(text: string | null): boolean {
-  return text !== null && DIGESTS.includes(createHash('sha256').update(text).digest('hex'));
+  return text !== null && DIGESTS.includes(hash('sha256', text));
 }

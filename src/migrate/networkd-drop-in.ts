@@ -2,7 +2,7 @@
  * Removes the drop-in for systemd-networkd that releases up to 0.3.0 installed, because it also made systemd-networkd keep
  * routes that the administrator had changed.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -16,8 +16,7 @@ export async function removeNetworkdDropIn(root = '/'): Promise<readonly string[
   const path = join(root, NETWORKD_DROP_IN);
   if (!existsSync(path)) return [];
   const found = await readFile(path);
-  if (createHash('sha256').update(found).digest('hex') !== DIGEST)
-    return [`Kept ${NETWORKD_DROP_IN}, which was edited.`];
+  if (hash('sha256', found) !== DIGEST) return [`Kept ${NETWORKD_DROP_IN}, which was edited.`];
   try {
     await rm(path);
   } catch (error) {

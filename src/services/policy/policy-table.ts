@@ -7,7 +7,7 @@
  * containers never requires replacing the table.
  */
 
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import type { ContainerIdentity } from '../../cluster/state/containers/identities.ts';
 import { bridgeOf } from '../../cluster/state/networks/named-network.ts';
 import { type Grant, grantText, portsText } from '../../config/restrictions.ts';
@@ -231,5 +231,5 @@ function setOf(selector: string): ObjectName {
  * choose a name that collides with another.
  */
 function idOf(text: string): string {
-  return createHash('sha256').update(text).digest('hex').slice(0, 24);
+  return hash('sha256', text).slice(0, 24);
 }
