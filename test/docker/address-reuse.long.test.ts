@@ -1,11 +1,12 @@
 /**
  * Containers on host b swap their addresses, on the shared network in both families and on a named network. Clients on
- * a and c must never reach the wrong one. Host a is the only voter, so stopping its agent also ends the quorum.
+ * a and c must never reach the wrong one. At first a is the only voter, so stopping its agent also ends the quorum.
  */
 import { once } from 'node:events';
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, describe, expect, test } from 'vitest';
 import { DNS_TTL_SECONDS } from '../../src/config/domain.ts';
+import { mapLimited } from '../../src/lib/async/map-limited.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
 import { type DockerContainer, ENGINES, type Engine, startEngine } from '../support/docker/docker-engine.ts';
 import { request } from '../support/docker/shop.ts';
@@ -24,6 +25,12 @@ import { unpackReleasedBuild } from '../support/releases/build.ts';
 
 const released = await unpackReleasedBuild('2.0.0');
 afterAll(() => released[Symbol.asyncDispose]());
+
+/** Longer than it takes the other agents to close a frozen agent's sessions, and the voters to confirm for it in 2.0.0. */
+const FROZEN_MS = 35_000;
+const BURST = 100;
+/** An nft that takes this long for each write. There is no interactive mode then, which would bypass the delay. */
+const SLOW_NFT = 'case " $* " in *" --interactive "*) exit 1;; *" -f - "*) sleep 3;; esac';
 
 const SERVERS = ['site', 'admin'] as const;
 const VARIANTS = [
@@ -146,6 +153,38 @@ describe.each(VARIANTS)('on the networks shop and $shared, with Docker $engine.v
       'no address is held',
       async () => !(await b.host.run(['nft', 'list tables'])).includes('inet tsflannel-policy'),
     );
+  }
+
+  /** Sends requests every 50 ms, until `until` has ended. Resolves with the different responses. */
+  async function responsesDuring(
+    send: () => readonly Promise<string>[],
+    until: Promise<unknown>,
+  ): Promise<Set<string>> {
+    const responses: Promise<string>[] = [];
+    const ended = until.then(() => true);
+    do responses.push(...send());
+    while (!(await Promise.race([ended, delay(50, false)])));
+    return new Set(await Promise.all(responses));
+  }
+
+  /** Swaps the servers while an agent is frozen. Its client is refused until it thaws, and the other client is not. */
+  async function swapWhileFrozen(agent: Agent, stale: Namespace, current: Namespace): Promise<void> {
+    agent.program.kill('SIGSTOP');
+    try {
+      const [former] = await swap();
+      await isReached('admin', current, [former]);
+      const addresses = stale === client ? [former, front] : [former];
+      const seen = await responsesDuring(
+        () => addresses.map((to) => responder(stale, to, 10_000)),
+        delay(FROZEN_MS),
+      );
+      expect(seen).toContain('ECONNREFUSED');
+      expect(seen).not.toContain('admin');
+    } finally {
+      agent.program.kill('SIGCONT');
+    }
+    await allAreReached();
+    await hasNoHolds();
   }
 
   test('while all agents run, clients that honour the TTL never reach the next owner', async () => {
@@ -316,6 +355,94 @@ describe.each(VARIANTS)('on the networks shop and $shared, with Docker $engine.v
     await a.agent();
     await allAreReached();
   });
+
+  test('a frozen learner is refused, although the voter has the list', async () => {
+    await swapWhileFrozen(c, farClient, client);
+  });
+
+  test.each(['running', 'starting'])(
+    'a %s agent with a slow nft confirms only what its table has',
+    async (kind) => {
+      await a.stop();
+      writeTools(a.host.tools, { release: 'trixie', nft: [SLOW_NFT] });
+      const change = async (): Promise<void> => {
+        for (const step of kind === 'running' ? [() => a.agent(), swap] : [swap, () => a.agent()])
+          await step();
+        await allAreReached();
+      };
+      const seen = await responsesDuring(() => [responder(client, front, 10_000)], change());
+      writeTools(a.host.tools, { release: 'trixie' });
+      expect(seen).not.toContain('admin');
+      await hasNoHolds();
+    },
+  );
+
+  test('a new replica on a held address is offered only once it accepts connections', async () => {
+    await run(docker, 'job');
+    const freed = await addressesOf('job');
+    await isReached('job', client, freed);
+    const deploy = async (): Promise<void> => {
+      await docker.docker(['rm', '--force', 'job']);
+      await run(docker, 'replica', ['--label=io.tsflannel.service=front']);
+      expect(await addressesOf('replica')).toEqual(freed);
+      await isReached('replica', client, [front]);
+    };
+    const seen = await responsesDuring(() => [responder(client, front, 900)], deploy());
+    await docker.docker(['rm', '--force', 'replica']);
+    await hasNoHolds();
+    // The replica's web server listens only a moment after its start, which the hold covers.
+    expect([...seen].filter((response) => response !== 'replica')).toEqual(['site']);
+  });
+
+  test('a frozen voter is refused, although the other voters have the list', async () => {
+    for (const agent of [b, c]) await a.json(['member', 'promote', agent.host.name, '--timeout', '60s']);
+    await swapWhileFrozen(a, client, farClient);
+  });
+
+  test(`no request goes astray while ${BURST} containers replace ${BURST} others`, async () => {
+    const namesOf = (prefix: string) => Array.from({ length: BURST }, (_, place) => `${prefix}-${place}`);
+    const [first, second] = [namesOf('first'), namesOf('second')];
+    const serve = (name: string) => ['busybox', 'sh', '-c', `echo -n ${name} >/index.html; exec httpd -f`];
+    await mapLimited([...first, ...second], 4, (name) =>
+      docker.docker(['create', `--name=${name}`, '--stop-timeout=0', '--network=shop', ...serve(name)]),
+    );
+    await mapLimited(first, 4, (name) => docker.docker(['start', name]));
+    const listed = async () =>
+      (await readOnce(a.ask('names', { name: null }))).flatMap(
+        ({ names: [name = ''], addresses: [address = ''] }) =>
+          /^(first|second)-/.test(name) ? { name, address } : [],
+      );
+    await becomes('the number of listed containers', async () => (await listed()).length, BURST);
+
+    const outcomes = new Set<string>();
+    let isOver = false;
+    const load = async (): Promise<void> => {
+      while (!isOver) {
+        const requests = (await listed()).map(async ({ name, address }) => {
+          await delay(Math.random() * DNS_TTL_SECONDS * 1_000);
+          const response = await responder(client, address, 5_000);
+          if (/^(first|second)-/.test(response))
+            outcomes.add(response === name ? 'right' : `${response} for ${name}`);
+        });
+        await Promise.all([...requests, delay(50)]);
+      }
+    };
+    const running = Promise.all([load(), load()]);
+    await Promise.all([
+      docker.docker(['stop', ...first]),
+      mapLimited(second, 4, (name) => docker.docker(['start', name])),
+    ]);
+    await becomes(
+      'the listed containers',
+      async () => (await listed()).map(({ name }) => name).sort(),
+      second.toSorted(),
+    );
+    for (const { name, address } of await listed()) await isReached(name, client, [address]);
+    isOver = true;
+    await running;
+    await docker.docker(['rm', '--force', ...first, ...second]);
+    expect([...outcomes]).toEqual(['right']);
+  }, 600_000);
 
   test('a host without the bridge family keeps working, and says what it lacks', async () => {
     await b.stop();

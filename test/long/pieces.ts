@@ -435,7 +435,8 @@ export const PIECES: readonly Piece[] = [
   {
     name: 'address-reuse',
     description:
-      'containers swap addresses while agents run, are stopped, or are rolled back, with two Docker versions',
+      'containers swap addresses while agents run, stop, freeze, lag or are rolled back; two Docker versions',
+    files: ['sim/addresses', 'sim/release-cost'],
     longOnly: {
       'docker/address-reuse': ['unit/services/policy/reuse/holds', 'integration/services/policy/reuse'],
     },

@@ -5,6 +5,7 @@
 import { type ReplicaId, toReplicaId } from '../../raft/index.ts';
 import type { Random } from '../../raft/sim/random.ts';
 import { ListExchange } from '../../src/cluster/lists/list-exchange.ts';
+import type { ListStore } from '../../src/cluster/lists/received-lists.ts';
 import type { Replica } from '../../src/cluster/replica/replica.ts';
 import type { ListServer } from '../../src/cluster/replica/rpc-server.ts';
 import type { ListsPage } from '../../src/cluster/rpc/list-protocol.ts';
@@ -14,23 +15,35 @@ import {
   parseRpcRequest,
   type RpcAnswer,
   type RpcRequest,
+  refused,
 } from '../../src/cluster/rpc/rpc.ts';
 import type { Proposal } from '../../src/cluster/state/command.ts';
 import { leaseKey } from '../../src/cluster/state/leases/lease.ts';
 import { type ClusterState, view } from '../../src/cluster/state/state.ts';
 import { untilAborted } from '../../src/lib/async/deadline.ts';
-import { EXIT, TsflannelError } from '../../src/lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../src/lib/errors.ts';
 import type { EngineContainer } from '../../src/runtime/containers/containers.ts';
 import { Announcer } from '../../src/services/announce/announcer.ts';
 import { IDENTITY_ANNOUNCEMENT } from '../../src/services/announce/identity-announcement.ts';
 import { LABEL_ANNOUNCEMENT } from '../../src/services/announce/label-announcement.ts';
 import { NAME_ANNOUNCEMENT } from '../../src/services/announce/name-announcement.ts';
-import { CatalogKeeper } from '../../src/services/catalog/catalog-keeper.ts';
+import type { Catalog } from '../../src/services/catalog/catalog.ts';
+import { CatalogKeeper, type CatalogKeeperOptions } from '../../src/services/catalog/catalog-keeper.ts';
 import { MemoryConfirmationStore } from '../support/fakes/confirmation-store.ts';
 import { node } from '../support/samples/cluster-state.ts';
 import { container, DOCKER_NETWORKS, ROUTED, SHOP, shopCluster } from '../support/samples/shop.ts';
 
 export const APPLICATIONS = ['site', 'admin'] as const;
+const NOT_UNDERSTOOD = refused(userError('not-understood', EXIT.failed, 'Unknown request.', 'Upgrade.'));
+
+/** Further parts of an agent, which follow its catalog. */
+export interface Extras {
+  readonly keeperOptions: Partial<CatalogKeeperOptions>;
+  start(keeper: CatalogKeeper): void;
+  onCatalog(catalog: Catalog): void;
+  onLists(): void;
+  close(): Promise<void>;
+}
 
 export class World {
   readonly hosts: readonly SimulatedHost[];
@@ -49,6 +62,9 @@ export class World {
   onCatalog: (host: SimulatedHost) => void = () => undefined;
   /** Called with each page of lists that a host receives. */
   onPage: (reader: SimulatedHost, page: ListsPage) => void = () => undefined;
+  /** Called with each request and response. Returns the text that arrives. */
+  onMessage: (from: SimulatedHost, to: SimulatedHost, text: string) => string = (_from, _to, text) => text;
+  createExtras: (host: SimulatedHost, lists: ListExchange) => Extras | null = () => null;
   readonly configuration: { readonly voters: readonly ReplicaId[]; readonly learners: readonly ReplicaId[] };
 
   /** `absent` further learners are only in Raft's configuration, which is enough to make a cluster large. */
@@ -108,12 +124,16 @@ export class SimulatedHost {
   };
   agent: SimulatedAgent | null = null;
   confirmationStore = new MemoryConfirmationStore();
+  listStore: ListStore | null = null;
   isOn = true;
   canWrite = true;
   /** The place of its state in the world's. */
   applied = 0;
   /** The application at each address. */
   running = new Map<string, string>();
+  /** The process of the container at each address. */
+  pids = new Map<string, number>();
+  #starts = 0;
   readonly #world: World;
 
   constructor(world: World, id: number) {
@@ -124,9 +144,12 @@ export class SimulatedHost {
   /** Like Docker, gives the lowest addresses out in the order of the starts. */
   run(applications: readonly string[]): void {
     this.running = new Map(applications.map((name, place) => [`10.6.${this.id}.${place + 2}`, name]));
-    this.engine.containers = [...this.running].map(([address, name]) =>
-      container(name, address, { labels: { ...ROUTED, 'io.tsflannel.service': `${name}-service` } }),
-    );
+    this.pids = new Map(this.running.keys().map((address) => [address, ++this.#starts]));
+    this.engine.containers = [...this.running].map(([address, name]) => {
+      const hasService = APPLICATIONS.some((each) => each === name);
+      const labels = { ...ROUTED, ...(hasService && { 'io.tsflannel.service': `${name}-service` }) };
+      return container(name, address, { labels, pid: this.pids.get(address) ?? 0 });
+    });
     this.agent?.keeper.refresh();
   }
 
@@ -151,6 +174,7 @@ class SimulatedAgent {
   readonly #world: World;
   readonly #host: SimulatedHost;
   readonly lists: ListExchange;
+  readonly #extras: Extras | null;
   readonly #announcers: readonly Announcer[];
   readonly #listeners: (() => void)[] = [];
   readonly #sessions = new Map<SimulatedAgent, AbortController>();
@@ -168,9 +192,14 @@ class SimulatedAgent {
     this.lists = new ListExchange({
       nodeId,
       confirmationStore: host.confirmationStore,
-      onChange: () => this.keeper.refresh(),
+      ...(host.listStore && { listStore: host.listStore }),
+      onChange: () => {
+        this.keeper.refresh();
+        this.#extras?.onLists();
+      },
       onError,
     });
+    this.#extras = world.createExtras(host, this.lists);
     const exchangesLists = (other: typeof nodeId) => this.lists.exchangesWith(other);
     this.#announcers = [NAME_ANNOUNCEMENT, LABEL_ANNOUNCEMENT, IDENTITY_ANNOUNCEMENT].map(
       (announcement) => new Announcer({ nodeId, replica, announcement, exchangesLists, onError }),
@@ -189,13 +218,16 @@ class SimulatedAgent {
       wantsDns: true,
       responds: async () => false,
       onReachability: () => undefined,
-      onCatalog: () => {
+      ...this.#extras?.keeperOptions,
+      onCatalog: (catalog) => {
         this.#announce();
+        this.#extras?.onCatalog(catalog);
         world.onCatalog(host);
       },
       onError,
     });
     this.lists.attach(replica());
+    this.#extras?.start(this.keeper);
   }
 
   get state(): ClusterState {
@@ -226,8 +258,9 @@ class SimulatedAgent {
 
   async ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined> {
     const [peer, session] = [...this.#sessions].find(([{ id }]) => id === to) ?? [];
-    const parsed = parseRpcRequest(encodeRpc(request));
-    if (!peer || !session || parsed?.method !== 'lists') return undefined;
+    if (!peer || !session) return undefined;
+    const send = (from: SimulatedAgent, to: SimulatedAgent, message: RpcRequest | RpcAnswer) =>
+      Buffer.from(this.#world.onMessage(from.#host, to.#host, encodeRpc(message).toString()));
     const travel = async () => {
       do await this.#world.latency();
       while (this.#world.silentCuts.has(pairOf(this.#host, peer.#host)) && !session.signal.aborted);
@@ -235,9 +268,13 @@ class SimulatedAgent {
     const exchange = async () => {
       await travel();
       if (session.signal.aborted) return undefined;
-      const response = await peer.listServer?.(this.id, parsed);
+      const parsed = parseRpcRequest(send(this, peer, request));
+      const response =
+        parsed?.method === 'lists' || parsed?.method === 'releases'
+          ? await peer.listServer?.(this.id, parsed)
+          : NOT_UNDERSTOOD;
       await travel();
-      return response && parseRpcAnswer(encodeRpc(response));
+      return response && parseRpcAnswer(send(peer, this, response));
     };
     const response = await untilAborted(untilAborted(exchange(), session.signal), signal);
     if (response?.kind === 'lists') this.#world.onPage(this.#host, response);
@@ -281,6 +318,7 @@ class SimulatedAgent {
   }
 
   async close(): Promise<void> {
+    await this.#extras?.close();
     await this.lists.close();
     for (const part of [this.keeper, ...this.#announcers]) await part[Symbol.asyncDispose]();
   }

@@ -103,6 +103,7 @@ export class ClusterMember implements Querier {
       new ListExchange({
         nodeId,
         confirmationStore: resources.confirmationStore,
+        listStore: resources.listStore,
         onChange: options.onLists,
         onError: reportTo(log, 'names-not-shared', 'Cannot exchange lists of containers with other hosts.'),
       }),

@@ -24,6 +24,7 @@ export function startPolicies(context: ExtraContext): Hooks {
     leases: () => network.dataPlane.snapshot,
     store: resources.holdStore,
     logged: loggedOwners(cluster.connectedReplica?.state?.names.get(cluster.nodeId) ?? []),
+    onOpened: () => extras.services?.refresh(),
     onPorts: () => enforcer.writeSoon(),
     log,
   });
@@ -37,6 +38,8 @@ export function startPolicies(context: ExtraContext): Hooks {
   });
   provide('enforcer', parts.add(enforcer));
   provide('reuseGuard', parts.add(guard));
+  // The first catalog was built without the guard.
+  queueMicrotask(() => extras.services?.refresh());
   watchPorts(context, search);
   return {
     onCatalog: (catalog) => {

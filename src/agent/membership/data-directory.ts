@@ -11,6 +11,7 @@ import {
   removeClusterFile,
   removeOtherEpochs,
 } from '../../cluster/cluster-file.ts';
+import { RECEIVED_LISTS_FILE } from '../../cluster/lists/saved-lists.ts';
 import { COPY_MARK_FILE } from '../../cluster/recovery/marks.ts';
 import { APPLIED_COMMANDS_FILE } from '../../cluster/replica/applied-commands-file.ts';
 import { LEASE_CACHE_FILE } from '../../cluster/state/leases/lease-cache.ts';
@@ -63,6 +64,8 @@ export function dataFiles(dataDir: string) {
     denials: join(dataDir, 'denials.json'),
     /** The owners of this host's container addresses, and the hosts that may know an earlier owner. */
     addresses: join(dataDir, 'addresses.json'),
+    /** The other hosts' container lists that the log may lack. */
+    receivedLists: join(dataDir, RECEIVED_LISTS_FILE),
     /** The bridges of Compose projects with limited egress, and the connections that `--egress` has denied. */
     egress: join(dataDir, 'egress.json'),
     /** The restricted networks of this host. It outlasts the membership, as their containers may. */
@@ -149,6 +152,7 @@ export async function forgetMembership(dataDir: string): Promise<void> {
     files.appliedCommands,
     files.denials,
     files.addresses,
+    files.receivedLists,
     files.egress,
     files.setup,
   ])

@@ -45,8 +45,8 @@ import { type AskedReplica, ancestryAt } from './ancestry-check.ts';
 /** Answers members' queries about this host. Throws TsflannelError to refuse a query. */
 export type HostViewer = (query: HostQuery) => Promise<object>;
 
-/** Responds to a member's request for lists of containers, as soon as there is a change to tell. */
-export type ListServer = (reader: ReplicaId, request: RequestOf<'lists'>) => Promise<RpcAnswer>;
+/** Responds to a member's request for lists of containers or their confirmations, as soon as there is a change to tell. */
+export type ListServer = (reader: ReplicaId, request: RequestOf<'lists' | 'releases'>) => Promise<RpcAnswer>;
 
 /** Responds to a comparison of histories; null for a caller that may not compare. */
 export type HistoryServer = (caller: Caller, request: RequestOf<'history'>) => AnswerOf<'history'> | null;
@@ -97,6 +97,7 @@ const ALLOWED: Readonly<
   'read-index': 'member',
   clock: 'member',
   lists: 'member',
+  releases: 'member',
   'transfer-leadership': 'voter',
   whereabouts: 'member',
   'try-connect': 'voter',
@@ -170,6 +171,7 @@ export class RpcServer {
       case 'transfer-leadership':
         return await replica.leadership.serve(request);
       case 'lists':
+      case 'releases':
         if (this.listServer === null || caller.replica === null) return { kind: 'uncertain' };
         return await this.listServer(caller.replica, request);
       case 'clock':

@@ -1,12 +1,13 @@
-/** The request `lists` and its response. docs/internals/design.md describes the exchange. */
+/** The requests `lists` and `releases`, and their responses. docs/internals/design.md describes the exchange. */
 import { randomBytes } from 'node:crypto';
 import type { ReplicaId } from '../../../raft/index.ts';
 import { DNS_TTL_SECONDS } from '../../config/domain.ts';
-import { MEMBERS_MAX } from '../../config/limits.ts';
+import { CONTAINER_NAMES_MAX, MEMBERS_MAX } from '../../config/limits.ts';
 import {
   boolean,
   flag,
   integer,
+  ip,
   list,
   nullable,
   type ObjectOf,
@@ -16,20 +17,36 @@ import {
   text,
 } from '../../lib/text/strict-json.ts';
 import { type HostList, listChanges } from '../state/containers/host-list.ts';
+import { replicaId } from '../state/members/member.ts';
 import { nodeId } from '../state/members/node-id.ts';
 
 /**
- * The random id of one run of an agent, from its start to its exit. Its counters start again with each run.
+ * The id of one run of an agent, from its start to its exit. Its counters start again with each run.
  */
 const run = text(/^[\w-]{0,64}$/);
 const digest = text(/^[\w-]{22}$/);
 
-/** The random part of a run's id. It is short, because every learner receives the id of every host. */
-const RUN_BYTES = 8;
+/** Captures the start of a run. The ids of 2.0.0 are random, and never have `_` in this place. */
+const RUN_WITH_START = /^([\da-z]{8})[\w-]{2}_\d$/;
 
-/** A new id for a run. It ends with the agent's DNS TTL, without which 2.0.0 holds an address for four seconds longer. */
+/**
+ * A new id for a run: its start time, two random characters, `_`, and the agent's DNS TTL, without which 2.0.0 holds an
+ * address for four seconds longer. These facts are in the id, because every relay and every reference passes it on whole.
+ */
 export function newRun(): string {
-  return `${randomBytes(RUN_BYTES).toString('base64url')}${DNS_TTL_SECONDS}`;
+  const start = Date.now().toString(36).padStart(8, '0').slice(-8);
+  return `${start}${randomBytes(1).toString('hex')}_${DNS_TTL_SECONDS}`;
+}
+
+/** Whether the agent with this run id sends and reads `applied`, which 2.0.0 does not. */
+export function confirmsReleases(run: string): boolean {
+  return RUN_WITH_START.test(run);
+}
+
+/** Whether one run began before another, by their host's clock. False if either does not say. */
+export function beganBefore(run: string, other: string): boolean {
+  const [start, otherStart] = [run, other].map((each) => RUN_WITH_START.exec(each)?.[1]);
+  return start !== undefined && otherStart !== undefined && start < otherStart;
 }
 
 const VERSION = {
@@ -62,7 +79,8 @@ export type SentOffer = Parsed<typeof sentOffer>;
 const update = openObject({ nodeId, offer: nullable(sentOffer) });
 export type Update = Parsed<typeof update>;
 
-export const listVersion = openObject({ run, sequence: integer(0) });
+export const LIST_VERSION = { run, sequence: integer(0) };
+export const listVersion = openObject(LIST_VERSION);
 export type ListVersion = Parsed<typeof listVersion>;
 
 const referenceText = text(/^\d{1,16} [\w-]{0,64} \d{1,16}$/);
@@ -86,6 +104,16 @@ export function decodeReference(reference: string): ListVersion & { readonly own
   return { owner: Number(owner) as ReplicaId, run, sequence: Number(sequence) };
 }
 
+const addresses = list(ip, CONTAINER_NAMES_MAX);
+
+/** Says that the sender's DNS and rules no longer lead to the owners that the lists at a revision of the feed have released. */
+const applied = openObject({
+  revision: integer(0),
+  /** The hosts for which that does not hold: at some addresses, or with null at any. */
+  except: optional(list(openObject({ nodeId, addresses: nullable(addresses) }), MEMBERS_MAX)),
+});
+export type Applied = Parsed<typeof applied>;
+
 export const LISTS_REQUEST = {
   /** The `run` and `revision` of the last response. */
   run,
@@ -103,6 +131,8 @@ export const LISTS_REQUEST = {
   logIndex: optional(integer(0)),
   /** Asks to leave out the references, because the sender gets them from another voter. */
   standby: flag,
+  /** Left out if it is the same as in the last request. */
+  applied: optional(applied),
 };
 export type ListsRequest = ObjectOf<typeof LISTS_REQUEST>;
 
@@ -113,5 +143,27 @@ export const LISTS_PAGE = {
   references: optional(list(reference, MEMBERS_MAX)),
   /** Set if references are left out, as requested. */
   standby: flag,
+  /** Set if the page ends before the feed does. It may then lack changes from before its revision. */
+  isPartial: flag,
 };
 export type ListsPage = ObjectOf<typeof LISTS_PAGE>;
+
+/** For groups of hosts, the version of one host's list that they have applied, except at some addresses. */
+const receipts = list(
+  openObject({ sequence: integer(0), outdated: addresses, replicas: list(replicaId, MEMBERS_MAX) }),
+  MEMBERS_MAX,
+);
+
+export const RELEASES_REQUEST = {
+  /** The run of the owner's list. */
+  run,
+  /** The hosts that the owner awaits, with what they have confirmed so far. */
+  known: receipts,
+  /** The voter to which the request is to be forwarded, because the owner cannot reach it. */
+  to: optional(replicaId),
+  /** The owner, in a forwarded request. */
+  from: optional(replicaId),
+};
+export type ReleasesRequest = ObjectOf<typeof RELEASES_REQUEST>;
+
+export const RELEASES_RESPONSE = { receipts };

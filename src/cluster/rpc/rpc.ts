@@ -42,7 +42,7 @@ import {
 import { clusterTime, toClusterTime } from '../state/leases/lease.ts';
 import { port, replicaId } from '../state/members/member.ts';
 import { HISTORY_REQUEST, HISTORY_RESPONSE } from './history-protocol.ts';
-import { LISTS_PAGE, LISTS_REQUEST } from './list-protocol.ts';
+import { LISTS_PAGE, LISTS_REQUEST, RELEASES_REQUEST, RELEASES_RESPONSE } from './list-protocol.ts';
 import { address, hostQuery, QUERY_FIELDS } from './queries/registry.ts';
 import { REPLICA_STATUS_REQUEST, REPLICA_STATUS_RESPONSE } from './replica-status-protocol.ts';
 
@@ -162,6 +162,8 @@ const REQUESTS = {
   'blocked-hosts': {},
   /** Waits for changes in the lists of containers that a member knows. */
   lists: LISTS_REQUEST,
+  /** Waits until further readers of a voter have confirmed the addresses that the sender has released. */
+  releases: RELEASES_REQUEST,
   /** Asks a voter which feature levels these replicas supported when they were last seen. */
   'member-levels': { replicas: list(replicaId, MEMBERS_MAX) },
   /** Asks a voter to probe these replicas' hosts now, and to report on its sessions with them. */
@@ -245,6 +247,7 @@ const ANSWERS = {
     hosts: list(openObject({ replica: replicaId, from: list(replicaId, LIST_MAX) }), LIST_MAX),
   },
   lists: LISTS_PAGE,
+  releases: RELEASES_RESPONSE,
   history: HISTORY_RESPONSE,
   standing: REPLICA_STATUS_RESPONSE,
   ancestry: { ancestry: oneOf(...ANCESTRIES) },

@@ -22,16 +22,19 @@ import type { LocalContainer } from '../catalog/local/local-container.ts';
 import { balancingTables, SERVICES_TABLE } from './balancing-table.ts';
 import { type Destinations, destinationsOf, isStranded, mayStrand } from './destinations.ts';
 import type { HalfCloseTimeout } from './half-close.ts';
+import type { TableTargets } from './table-targets.ts';
 
 export interface BalancerOptions {
   readonly tables: Pick<NftTables, 'claim'>;
   readonly system: Pick<System, 'enableHairpin' | 'deleteConntrackEntries'>;
   readonly halfClose: Pick<HalfCloseTimeout, 'raise' | 'restore'>;
+  readonly targets: TableTargets;
   readonly log: Log;
 }
 
 export class Balancer implements Feature {
   readonly #system: BalancerOptions['system'];
+  readonly #targets: TableTargets;
   readonly #claim: TableClaim;
   readonly #writer: Worker;
   readonly #cleaner: Worker;
@@ -42,6 +45,10 @@ export class Balancer implements Feature {
    */
   readonly #cleaning = new CpuBudget({ share: 0.1, burstMs: 200 });
   #isWriting = false;
+  /** The number that `#targets` has given the kernel's table. */
+  #table = 0;
+  /** The last table whose write may have left conntrack entries of earlier ones; null once they are deleted. */
+  #uncleanTable: number | null = null;
   /** Whether the kernel's table has any service address; null before the first write. */
   #hasServices: boolean | null = null;
   #catalog: Catalog | null = null;
@@ -52,6 +59,7 @@ export class Balancer implements Feature {
 
   constructor(options: BalancerOptions) {
     this.#system = options.system;
+    this.#targets = options.targets;
     const onError = (error: unknown): void => options.log.warn('services-not-balanced', messageOf(error));
     // Clean up conntrack after the table has been repaired: connections that began while it was missing have entries
     // without NAT.
@@ -109,15 +117,21 @@ export class Balancer implements Feature {
       hasHostAccess: network.hasHostAccess === true,
       services: services.filter((service) => service.network === network.id).map(destinationsOf),
     }));
+    const destinations = concat(balanced.map((network) => network.services));
+    const table = this.#targets.add(destinations);
     this.#isWriting = true;
     await setOrThrow(this.#claim, balancingTables(balanced)).finally(() => {
       this.#isWriting = false;
     });
 
     const before = this.#destinations;
-    const destinations = concat(balanced.map((network) => network.services));
+    this.#table = table;
     this.#destinations = new Map(destinations.map((each) => [each.address, each]));
-    if (destinations.some((each) => mayStrand(before.get(each.address), each))) this.#clean();
+    if (destinations.some((each) => mayStrand(before.get(each.address), each))) {
+      this.#uncleanTable = table;
+      this.#clean();
+    }
+    if (this.#uncleanTable === null) this.#targets.forgetBefore(table);
     const hadServices = this.#hasServices;
     this.#hasServices = destinations.length > 0;
     if (this.#hasServices !== hadServices) await this.#timeoutKeeper.finish();
@@ -141,8 +155,15 @@ export class Balancer implements Feature {
   }
 
   async #releaseFlows(signal: AbortSignal): Promise<void> {
-    if (this.#destinations.size === 0) return;
-    await this.#system.deleteConntrackEntries((entry) => isStranded(this.#destinations, entry), signal);
+    const table = this.#table;
+    try {
+      if (this.#destinations.size === 0) return;
+      await this.#system.deleteConntrackEntries((entry) => isStranded(this.#destinations, entry), signal);
+    } finally {
+      // Go on after a failure too, or a kernel without conntrack's netlink interface would keep addresses closed for good.
+      if (this.#uncleanTable !== null && this.#uncleanTable <= table) this.#uncleanTable = null;
+      if (!signal.aborted) this.#targets.forgetBefore(this.#uncleanTable === null ? this.#table : table);
+    }
   }
 }
 

@@ -27,6 +27,8 @@ import {
 import { growingSet, hashedDnat, intervalSet, verdictMap } from '../../linux/firewall/nft/nft-text.ts';
 
 export const SERVICES_TABLE = 'tsflannel-services';
+/** The set of all replicas that the table leads to, or that may have connections. */
+export const REPLICAS_SET = 'tsf-replicas';
 
 /** A named network that has services. */
 export interface BalancedNetwork {
@@ -56,7 +58,7 @@ export interface BalancedService {
  * connection and sends a reset, which the replica would accept. Dropping that reset, rather than the segment,
  * loses no data of a direct connection that conntrack has lost track of.
  */
-const STRAY_RESET = 'ct state invalid tcp flags rst ip daddr @tsf-replicas';
+const STRAY_RESET = `ct state invalid tcp flags rst ip daddr @${REPLICAS_SET}`;
 
 export function balancingTables(networks: readonly BalancedNetwork[]): readonly Table[] {
   if (networks.length === 0) return [];
@@ -77,7 +79,7 @@ export function balancingTables(networks: readonly BalancedNetwork[]): readonly 
       parts.map(({ jump }) => jump),
     ),
     growingSet('tsf-loops', 'ipv4_addr . ipv4_addr', concat(parts.map(({ loops }) => loops))),
-    growingSet('tsf-replicas', 'ipv4_addr', concat(parts.map(({ replicas }) => replicas))),
+    growingSet(REPLICAS_SET, 'ipv4_addr', concat(parts.map(({ replicas }) => replicas))),
     portRecord(UNSERVED_SET).set,
     portRecord(HELD_SET).set,
     ...RETRY_SETS,

@@ -10,6 +10,7 @@ import { HOST_LABELS_BYTES_MAX } from '../../config/limits.ts';
 import type { PortRange } from '../../config/ports.ts';
 import { NONE, reuse } from '../../lib/collections/immutable.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
+import type { Ip } from '../../lib/net/ip.ts';
 import type { Catalog, CatalogHost, CatalogSettings } from './catalog.ts';
 import { hostAddresses, withoutShadowed } from './hosts.ts';
 import type { Liveness } from './liveness/liveness.ts';
@@ -21,6 +22,7 @@ import { localPublications } from './local/published-ports.ts';
 import { chooseShared, lacksLabels, type Sharing } from './local/shared-groups.ts';
 import { hostNames } from './name-grammar.ts';
 import { servicesOf } from './services.ts';
+import { withheld } from './withheld.ts';
 
 export interface CatalogInputs {
   readonly nodeId: NodeId;
@@ -38,6 +40,8 @@ export interface CatalogInputs {
   readonly local: readonly LocalContainer[] | null;
   /** The published ports that the firewall does not forward to their container. */
   readonly undelivered?: readonly PortRange[];
+  /** The addresses of local containers that are about to open to the other hosts. */
+  readonly closed?: ReadonlySet<Ip>;
 }
 
 /** Builds the catalog. Returns `previous` itself if nothing has changed. */
@@ -98,7 +102,7 @@ function sharingOf({ nodeId, state, settings, local }: CatalogInputs, previous?:
 }
 
 function ownList(
-  { nodeId, state, settings, undelivered = NONE }: CatalogInputs,
+  { nodeId, state, settings, undelivered = NONE, closed = new Set() }: CatalogInputs,
   local: readonly LocalContainer[],
   hosts: readonly CatalogHost[],
   sharing: Sharing | null,
@@ -109,11 +113,14 @@ function ownList(
   const roomBytes = identityRoom(state?.identities ?? new Map(), nodeId);
   const identities = localIdentities(local, settings.networks.named, roomBytes, before.identities);
   const publications = localPublications({ nodeId, ports: settings.ports?.list ?? NONE, local, undelivered });
-  if (!settings.hasDns) return reuseList(previous, { ...EMPTY_LIST, groups, identities, publications });
   const others = hosts.filter(({ isOwn }) => !isOwn);
   const networks = settings.networks.named.map(({ id }) => id);
-  const ownedNames = ownedNamesOf(before.ownedNames, local, others, networks);
-  return reuseList(previous, { containers: published(local), ownedNames, groups, identities, publications });
+  const names = settings.hasDns && {
+    containers: published(local),
+    ownedNames: ownedNamesOf(before.ownedNames, local, others, networks),
+  };
+  const list = { ...EMPTY_LIST, ...names, groups, identities, publications };
+  return reuseList(previous, withheld(list, closed, others));
 }
 
 function reuseList(before: HostList | undefined, list: HostList): HostList {

@@ -2,6 +2,7 @@
  * Decides which containers of a drained host get no new connections: only those with a usable replica elsewhere, so
  * that draining never takes an application offline. Pure.
  */
+import type { HostList } from '../../cluster/state/containers/host-list.ts';
 import { groupKey } from '../../cluster/state/containers/label-changes.ts';
 import type { SharedContainer } from '../../cluster/state/containers/shared-labels.ts';
 import type { CatalogHost, HostedContainer } from './catalog.ts';
@@ -11,7 +12,7 @@ import { COMPOSE_SERVICE } from './local/compose.ts';
  * Whether a host can take over from a drained host. A verified path is required: without one the host may be off, while
  * the drained host still works.
  */
-function canTakeOver({ isDrained, liveness }: CatalogHost): boolean {
+export function canTakeOver({ isDrained, liveness }: CatalogHost): boolean {
   return !isDrained && (liveness === 'up' || liveness === 'agent-gone');
 }
 
@@ -24,11 +25,14 @@ export function isSubstitute({ host, container }: HostedContainer): boolean {
 export function hiddenFromProxies(hosts: readonly CatalogHost[]): ReadonlySet<SharedContainer> {
   const drained = hosts.filter(({ isDrained }) => isDrained).flatMap(backendsOf);
   if (drained.length === 0) return new Set();
-  const covered = new Set<string>();
-  for (const { container, role } of hosts.filter(canTakeOver).flatMap(backendsOf)) {
-    if (container.health === null || container.health === 'healthy') covered.add(role);
-  }
+  const ready = hosts.filter(canTakeOver).flatMap(backendsOf).filter(isReady);
+  const covered = new Set(ready.map(({ role }) => role));
   return new Set(drained.filter(({ role }) => covered.has(role)).map(({ container }) => container));
+}
+
+/** Whether a proxy sends requests to a backend. */
+export function isReady({ container: { health } }: Backend): boolean {
+  return health === null || health === 'healthy';
 }
 
 interface Backend {
@@ -42,7 +46,7 @@ interface Backend {
  * define a route. They also need the same name, because proxies derive routes from names: two applications
  * may both have just `traefik.enable`.
  */
-function backendsOf(host: CatalogHost): readonly Backend[] {
+export function backendsOf(host: HostList): readonly Backend[] {
   const serviceAt = new Map(host.containers.map(({ addresses, service }) => [addresses[0], service]));
   return host.groups.flatMap((group) =>
     group.containers.map((container) => {

@@ -22,6 +22,7 @@ import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { LINUX } from '../../../src/linux/system.ts';
 import { descriptorStore } from '../../../src/linux/systemd/descriptor-store.ts';
 import { Balancer } from '../../../src/services/addresses/balancer.ts';
+import { TableTargets } from '../../../src/services/addresses/table-targets.ts';
 import type { Catalog, Feature } from '../../../src/services/catalog/catalog.ts';
 import { NameService } from '../../../src/services/dns/name-service.ts';
 import { EgressKeeper } from '../../../src/services/policy/egress/egress-keeper.ts';
@@ -129,7 +130,8 @@ function createEgressWriter(tables: NftTables): Writer {
 function createWriter(name: TableName, tables: NftTables): Writer {
   const log = Object({ warn: vi.fn() });
   const halfClose = { raise: async () => undefined, restore: async () => undefined };
-  if (name === 'tsflannel-services') return new Balancer({ tables, system: LINUX, halfClose, log });
+  const targets = new TableTargets([], () => undefined);
+  if (name === 'tsflannel-services') return new Balancer({ tables, system: LINUX, halfClose, targets, log });
   if (name === 'tsflannel-egress') return createEgressWriter(tables);
   if (name === 'tsflannel-ports') {
     const dataPlane = { snapshot: shop.snapshot, hasTransit: true };

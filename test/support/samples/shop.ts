@@ -52,6 +52,7 @@ interface Options {
   readonly ports?: readonly string[];
   readonly published?: readonly number[];
   readonly keepsLabels?: boolean;
+  readonly pid?: number;
 }
 
 export function container(name: string, address: string, options: Options = {}): EngineContainer {
@@ -61,7 +62,8 @@ export function container(name: string, address: string, options: Options = {}):
   const Ports = options.published?.map((port) => ({ PrivatePort: port, PublicPort: port }));
   const listed = parseContainer({ Id: idOf(name), Names: [`/${name}`], Labels, HostConfig, Ports });
   const ExposedPorts = Object.fromEntries(ports.map((port) => [port, {}]));
-  return parseInspection(listed, { Config: { Labels, ExposedPorts }, NetworkSettings }, keepsLabels);
+  const inspected = { Config: { Labels, ExposedPorts }, NetworkSettings, State: { Pid: options.pid ?? 0 } };
+  return parseInspection(listed, inspected, keepsLabels);
 }
 
 /** The catalog of host 1, whose containers are given the oldest first. */

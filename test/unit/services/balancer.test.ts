@@ -4,6 +4,7 @@ import { TableContent } from '../../../src/linux/firewall/nft/table-content.ts';
 import { CT_STATUS, IP_PROTOCOL } from '../../../src/linux/netlink/conntrack/conntrack.ts';
 import { Balancer } from '../../../src/services/addresses/balancer.ts';
 import { isStranded } from '../../../src/services/addresses/destinations.ts';
+import { TableTargets } from '../../../src/services/addresses/table-targets.ts';
 import { Enforcer } from '../../../src/services/policy/enforcer.ts';
 import { catalogOf, shopCluster } from '../../support/samples/shop.ts';
 
@@ -27,6 +28,7 @@ test.each([
     await using feature = new Feature({
       tables,
       system: Object(),
+      targets: new TableTargets([], () => undefined),
       halfClose: { raise: async () => undefined, restore: async () => undefined },
       guard: { ports: new Map(), error: null, flush: async () => undefined },
       denialFile: '/nonexistent/denials.json',

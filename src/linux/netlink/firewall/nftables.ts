@@ -242,16 +242,17 @@ export class NftablesCounters {
     }
   }
 
-  /** The elements of a set with timeouts; null if there is no such set. Throws a NetlinkError. */
+  /** The elements of a set with their timeouts, infinite for none; null if there is no such set. Throws a NetlinkError. */
   readExpiring(name: SetName): readonly ExpiringElement[] | null {
     const found: ExpiringElement[] = [];
     try {
       const exists = visitElements(this.#socket, name, (elements, at) => {
         const key = nested(elements, at, KEY);
         const expiry = nested(elements, at, [NFTA_SET_ELEM.expiration]);
-        if (key === undefined || expiry?.length !== 8) return;
+        if (key === undefined) return;
+        const expiresMs = expiry?.length === 8 ? Number(expiry.readBigUInt64BE()) : Number.POSITIVE_INFINITY;
         const packets = Number(counterOf(elements, at, 'packets') ?? 1);
-        found.push({ key: Buffer.from(key), packets, expiresMs: Number(expiry.readBigUInt64BE()) });
+        found.push({ key: Buffer.from(key), packets, expiresMs });
       });
       return exists ? found : null;
     } catch (error) {

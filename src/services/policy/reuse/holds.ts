@@ -3,7 +3,7 @@
  * it is closed to each host until that host has confirmed the release and its clients' DNS caches have expired, or
  * until the same owner is back. Reads no clock, and does no I/O.
  */
-import type { Contact } from '../../../cluster/lists/confirmations.ts';
+import type { ReleaseReceipt } from '../../../cluster/lists/release-receipts.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { DNS_TTL_SECONDS } from '../../../config/domain.ts';
 import { groupBy } from '../../../lib/collections/group-by.ts';
@@ -35,12 +35,18 @@ interface Hold {
   readonly opensAtMs: Map<NodeId, number>;
   /** Until when connections that began before the hold may repeat their SYN. */
   readonly repeatsEndAtMs: number;
+  /** Until when a host's confirmation is prompt. The next owner is withheld from clients only for such hosts. */
+  readonly promptUntilMs: number;
+  /** When the address has opened to the hosts that have confirmed promptly; 0 once that has happened. */
+  readyAtMs: number;
 }
 
-/** Added to the TTL, for caches that count in whole seconds, and for the confirming host's update of its rules. */
+/** Added to the TTL, for caches that count in whole seconds, and for the update of the rules on a host with 2.0.0. */
 const SLACK_MS = 1_000;
 /** Opening times are rounded up to this step, so that the confirmations of many hosts share a write. */
 const STEP_MS = 200;
+/** The time within which a running host is promised to have a list. */
+const PROMPT_MS = 2_000;
 /** How long Linux keeps repeating a SYN. */
 const REPEATS_MS = 75_000;
 /** The first version of a list in each run of an agent. */
@@ -59,7 +65,7 @@ export class Holds {
     for (const [address, same] of groupBy(holds, (hold) => hold.address))
       this.#holds.set(
         address,
-        same.map(({ owner, hosts }) => newHold(owner, FIRST_VERSION, hosts, 0)),
+        same.map(({ owner, hosts }) => newHold(owner, FIRST_VERSION, hosts, 0, 0)),
       );
     this.#owners = new Map([
       ...[...logged].filter(([address]) => !this.#holds.has(address)),
@@ -83,7 +89,13 @@ export class Holds {
       const isLate = !this.#hasFollowed || owners.has(address);
       const earlier = this.#holds.get(address) ?? [];
       const repeatsEndAtMs = Math.max(isLate ? nowMs + REPEATS_MS : 0, earlier[0]?.repeatsEndAtMs ?? 0);
-      const hold = newHold(former, Math.max(version, FIRST_VERSION), hosts, repeatsEndAtMs);
+      const hold = newHold(
+        former,
+        Math.max(version, FIRST_VERSION),
+        hosts,
+        repeatsEndAtMs,
+        nowMs + PROMPT_MS,
+      );
       // The newest hold of another owner outlasts all older ones, so it stands for them.
       const other = earlier.find(({ owner }) => !isSameOwner(owner, former));
       this.#holds.set(address, other === undefined ? [hold] : [hold, { ...other, owner: [] }]);
@@ -93,15 +105,24 @@ export class Holds {
   }
 
   /** Starts the TTL for the hosts that have confirmed, and ends what is over. `receiptOf` is null for a non-member. */
-  advance(receiptOf: (host: NodeId) => Contact | null, nowMs: number): void {
+  advance(receiptOf: (host: NodeId) => ReleaseReceipt | null, nowMs: number): void {
+    const expiryMs = Math.ceil((nowMs + DNS_TTL_SECONDS * 1_000 + SLACK_MS) / STEP_MS) * STEP_MS;
     for (const [address, holds] of this.#holds) {
-      for (const { version, opensAtMs } of holds) {
+      for (const hold of holds) {
+        const { version, opensAtMs } = hold;
         for (const [host, atMs] of opensAtMs) {
           const receipt = receiptOf(host);
           if (receipt === null || atMs <= nowMs) opensAtMs.delete(host);
-          else if (atMs === UNCONFIRMED && receipt.sequence >= version)
-            opensAtMs.set(host, Math.ceil((nowMs + DNS_TTL_SECONDS * 1_000 + SLACK_MS) / STEP_MS) * STEP_MS);
+          else if (
+            atMs === UNCONFIRMED &&
+            receipt.sequence >= version &&
+            !receipt.outdated.includes(address)
+          ) {
+            opensAtMs.set(host, expiryMs);
+            if (nowMs < hold.promptUntilMs) hold.readyAtMs = Math.max(hold.readyAtMs, expiryMs);
+          }
         }
+        if (hold.readyAtMs <= nowMs || opensAtMs.size === 0) hold.readyAtMs = 0;
       }
       const lasting = holds.filter((hold) => hold.opensAtMs.size > 0 || hold.repeatsEndAtMs > nowMs);
       if (lasting.length > 0) this.#holds.set(address, lasting);
@@ -114,10 +135,31 @@ export class Holds {
     return [...new Set(this.#inEffect(address).flatMap(({ opensAtMs }) => [...opensAtMs.keys()]))];
   }
 
+  /** The hosts whose confirmation any hold still needs, even one whose owner is back. */
+  get unconfirmed(): ReadonlySet<NodeId> {
+    const hosts = new Set<NodeId>();
+    for (const { opensAtMs } of [...this.#holds.values()].flat())
+      for (const [host, atMs] of opensAtMs) if (atMs === UNCONFIRMED) hosts.add(host);
+    return hosts;
+  }
+
   /** The hosts whose confirmation an address still needs. */
   unconfirmedBy(address: Ip): readonly NodeId[] {
     const entries = this.#inEffect(address).flatMap(({ opensAtMs }) => [...opensAtMs]);
     return entries.flatMap(([host, atMs]) => (atMs === UNCONFIRMED ? host : []));
+  }
+
+  /**
+   * The addresses that still refuse prompt hosts if they have these owners. Works before `follow` has had them, so that
+   * even a container's first announcement can withhold it.
+   */
+  withheld(owners: Owners): readonly Ip[] {
+    const isWithheld = ([address, owner]: readonly [Ip, Owner]): boolean => {
+      if (!isSameOwner(this.#owners.get(address) ?? owner, owner)) return true;
+      const holds = this.#holds.get(address) ?? [];
+      return holds.some((hold) => hold.readyAtMs > 0 && !isSameOwner(hold.owner, owner));
+    };
+    return [...owners].filter(isWithheld).map(([address]) => address);
   }
 
   closedGroups(): readonly ClosedGroup[] {
@@ -139,8 +181,8 @@ export class Holds {
   /** When `advance` next ends something without a further confirmation; infinite if never. */
   nextChangeMs(nowMs: number): number {
     let next = Number.POSITIVE_INFINITY;
-    for (const { opensAtMs, repeatsEndAtMs } of [...this.#holds.values()].flat())
-      for (const atMs of [...opensAtMs.values(), repeatsEndAtMs])
+    for (const { opensAtMs, repeatsEndAtMs, readyAtMs } of [...this.#holds.values()].flat())
+      for (const atMs of [...opensAtMs.values(), repeatsEndAtMs, readyAtMs])
         if (atMs > nowMs) next = Math.min(next, atMs);
     return next;
   }
@@ -161,6 +203,13 @@ export class Holds {
   }
 }
 
-function newHold(owner: Owner, version: number, hosts: readonly NodeId[], repeatsEndAtMs: number): Hold {
-  return { owner, version, opensAtMs: new Map(hosts.map((host) => [host, UNCONFIRMED])), repeatsEndAtMs };
+function newHold(
+  owner: Owner,
+  version: number,
+  hosts: readonly NodeId[],
+  repeatsEndAtMs: number,
+  promptUntilMs: number,
+): Hold {
+  const opensAtMs = new Map(hosts.map((host) => [host, UNCONFIRMED]));
+  return { owner, version, opensAtMs, repeatsEndAtMs, promptUntilMs, readyAtMs: promptUntilMs };
 }

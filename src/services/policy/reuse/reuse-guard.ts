@@ -12,7 +12,7 @@ import { messageOf } from '../../../lib/errors.ts';
 import type { Log } from '../../../lib/logging/log.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import type { NftTables, TableClaim } from '../../../linux/firewall/nft/nft-tables.ts';
-import type { Catalog } from '../../catalog/catalog.ts';
+import type { Catalog, CatalogSettings } from '../../catalog/catalog.ts';
 import type { LocalContainer } from '../../catalog/local/local-container.ts';
 import { POLICY_TABLE } from '../attempt-record.ts';
 import type { ContainerPorts } from '../container-ports.ts';
@@ -34,17 +34,23 @@ export interface ReuseGuardOptions {
   readonly logged: Owners;
   /** Called when `ports` has changed. */
   readonly onPorts: () => void;
+  /** Called when `withheld` may have shrunk. */
+  readonly onOpened: () => void;
   readonly log: Pick<Log, 'warn'>;
 }
 
 type Containers = ReadonlyMap<Ip, LocalContainer>;
 
-/** The shortest and the longest pause between two checks for missing confirmations. */
+/** The shortest and the longest pause between two checks for confirmations that nothing reports. */
 const CHECK_MS_MIN = 50;
 const CHECK_MS_MAX = 1_000;
 /** How long changes are collected before they are saved. */
 const SAVE_MS = 500;
 const NO_LEASES: Leases = { peers: [] };
+
+function ownersOf(containers: Containers): Owners {
+  return new Map(containers.entries().map(([address, container]) => [address, ownerOf(container)]));
+}
 
 export class ReuseGuard implements AsyncDisposable {
   /** The ports of the present owners; null before they have been read. The table of held addresses is never older. */
@@ -59,6 +65,8 @@ export class ReuseGuard implements AsyncDisposable {
   /** The containers that `ports` belongs to. */
   #portsOf: Containers = new Map();
   #changedAtMs = performance.now();
+  /** The addresses that were withheld before the write that is under way, which may open them. */
+  #opening: readonly Ip[] = [];
 
   constructor(options: ReuseGuardOptions) {
     const { tables, store, logged, log } = options;
@@ -84,6 +92,19 @@ export class ReuseGuard implements AsyncDisposable {
     return this.#holds.closedTo(address);
   }
 
+  /**
+   * The addresses of these containers that refuse other hosts, and will open within seconds. Call it before the containers
+   * are announced.
+   */
+  withheld(local: readonly LocalContainer[], settings: CatalogSettings): ReadonlySet<Ip> {
+    const isFollowed = local === this.#catalog?.local && settings === this.#catalog.settings;
+    const owners = isFollowed
+      ? this.#holds.owners
+      : ownersOf(announcedAddresses(local, settings, this.#holds.owners));
+    const withheld = [...this.#opening, ...this.#holds.withheld(owners)];
+    return new Set(withheld.length > 0 && this.#otherHosts().length > 0 ? withheld : []);
+  }
+
   /** Call it for each catalog, after the catalog's own list has been published, so that no short-lived owner is missed. */
   update(catalog: Catalog): void {
     const { local, settings } = catalog;
@@ -94,10 +115,9 @@ export class ReuseGuard implements AsyncDisposable {
       return;
     }
     const containers = announcedAddresses(local, settings, this.#holds.owners);
-    const owners = new Map([...containers].map(([address, container]) => [address, ownerOf(container)]));
     this.#changedAtMs = performance.now();
     this.#holds.follow(
-      owners,
+      ownersOf(containers),
       this.#options.lists.ownVersion.sequence,
       this.#otherHosts(),
       this.#changedAtMs,
@@ -129,10 +149,14 @@ export class ReuseGuard implements AsyncDisposable {
     const containers = this.#containers;
     const local = this.#catalog?.local ?? [];
     const nowMs = performance.now();
+    const opening = this.#holds.withheld(this.#holds.owners);
+    this.#opening = opening;
     this.#advance(nowMs);
     const closures = closuresOf(this.#holds.closedGroups(), this.#options.leases() ?? NO_LEASES);
     // Close an address first, and only then bind it to its next owner.
     await this.#claim.set(closureTables(closures, this.#holds.closedToRepeats(nowMs)));
+    this.#opening = [];
+    if (opening.length > 0) this.#options.onOpened();
     this.#saver.wake(SAVE_MS);
     if (containers === null) return;
 
@@ -158,12 +182,16 @@ export class ReuseGuard implements AsyncDisposable {
     const hosts = this.#holds.isEmpty ? [] : this.#otherHosts();
     const receipts = new Map(hosts.map((host) => [host, lists.receiptOf(host)]));
     this.#holds.advance((host) => receipts.get(host) ?? null, nowMs);
-    // A host whose list does not arrive here confirms nothing until `followHosts` is called.
+    const closed = this.#holds.closedGroups().flatMap(({ addresses }) => addresses);
+    // Only an inferred receipt has to be checked again. Any other ends in a call of `followHosts`.
     const awaits = (address: Ip): boolean =>
-      this.#holds.unconfirmedBy(address).some((host) => receipts.get(host)?.hasList);
-    const awaited = new Set(this.#holds.closedGroups().flatMap(({ addresses }) => addresses.filter(awaits)));
+      this.#holds.unconfirmedBy(address).some((host) => receipts.get(host)?.isInferred);
+    const awaited = new Set(closed.filter(awaits));
     const inUse = this.#catalog?.local?.flatMap(({ addresses }) => addresses) ?? [];
-    lists.awaitReceipts(inUse.some((address) => awaited.has(address)));
+    lists.awaitReceipts(
+      this.#holds.unconfirmed,
+      inUse.some((address) => awaited.has(address)),
+    );
     const pauseMs = Math.min(Math.max((nowMs - this.#changedAtMs) / 2, CHECK_MS_MIN), CHECK_MS_MAX);
     if (awaited.size > 0) this.#writer.wake(pauseMs);
     this.#writer.wake(this.#holds.nextChangeMs(nowMs) - nowMs);
@@ -179,8 +207,10 @@ export class ReuseGuard implements AsyncDisposable {
       // Keep the ports of a container that has ended unreported, or whose inspection has failed.
       const earlier =
         pid === 0 || id === this.#portsOf.get(address)?.id ? this.ports?.get(address) : undefined;
-      const indexes = found?.get(pid)?.map(({ index }) => index) ?? earlier;
+      const indexes = found?.get(pid)?.map(({ index }) => index) ?? (earlier?.length ? earlier : undefined);
       if (indexes !== undefined) ports.set(address, indexes);
+      // An owner that has ended during this run gets no port, because only the next run closes its address.
+      else if (pid !== this.#containers?.get(address)?.pid) ports.set(address, []);
       if (indexes !== undefined && pid > 0 && !found?.has(pid)) lost.set(address, container);
     }
     this.#options.lostPorts.update(lost);

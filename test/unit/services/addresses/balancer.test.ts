@@ -4,6 +4,7 @@ import { BRIDGE_PREFIX, bridgeOf } from '../../../../src/cluster/state/networks/
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { ConntrackEntry } from '../../../../src/linux/netlink/conntrack/conntrack.ts';
 import { Balancer, type BalancerOptions } from '../../../../src/services/addresses/balancer.ts';
+import { TableTargets } from '../../../../src/services/addresses/table-targets.ts';
 import type {
   Catalog,
   CatalogHost,
@@ -25,6 +26,7 @@ type System = BalancerOptions['system'];
 
 let bench: TableBench;
 let balancer: Balancer;
+let targets: TableTargets;
 let conntrack: readonly ConntrackEntry[];
 const enableHairpin = vi.fn<System['enableHairpin']>();
 const deleteConntrackEntries = vi.fn<System['deleteConntrackEntries']>();
@@ -38,7 +40,9 @@ beforeEach(() => {
     conntrack = conntrack.filter((entry) => !isUnwanted(entry));
   });
   const { tables, log } = bench;
-  balancer = new Balancer({ tables, log, halfClose, system: { enableHairpin, deleteConntrackEntries } });
+  targets = new TableTargets([], () => undefined);
+  const system = { enableHairpin, deleteConntrackEntries };
+  balancer = new Balancer({ tables, log, halfClose, targets, system });
   onTestFinished(() => balancer[Symbol.asyncDispose]());
 });
 
@@ -135,6 +139,22 @@ describe('the table', () => {
     await vi.advanceTimersByTimeAsync(10_000);
     expect([choice(), balancer.problems, await balancer.flush()]).toEqual([['dnat to 10.6.2.2'], [], true]);
   });
+
+  test.each(['succeeds', 'fails'])(
+    'leads to a former replica until the cleanup of conntrack %s',
+    async (end) => {
+      await followReplicas(replica(2), replica(3));
+      const cleanup = Promise.withResolvers<void>();
+      deleteConntrackEntries.mockReturnValue(cleanup.promise);
+      await followReplicas(replica(3));
+      const outdated = () => targets.outdated([service(replica(3))]);
+      expect([choice(), outdated()]).toEqual([['dnat to 10.6.3.2'], ['10.6.2.2']]);
+      if (end === 'succeeds') cleanup.resolve();
+      else cleanup.reject(new Error('Operation not supported'));
+      await settle();
+      expect(outdated()).toEqual([]);
+    },
+  );
 
   test('is a problem if nft refuses to repair it', async () => {
     await followReplicas(replica(2));

@@ -42,7 +42,7 @@ class Site {
   wait(ms: number): void {
     this.nowMs += ms;
     const receiptOf = (host: NodeId) => ({
-      hasList: true,
+      outdated: [],
       sequence: this.#received.get(host) ?? 0,
     });
     this.holds.advance(receiptOf, this.nowMs);
