@@ -1,10 +1,14 @@
 /** What a removal leaves for the next boot, under a real systemd and beside a Docker without IPv6 firewall rules. */
 import { expect, test } from 'vitest';
+import { guessLocalBridges } from '../../src/dataplane/firewall/rules/main/local-bridges.ts';
+import { BootFilters } from '../../src/dataplane/firewall/standby/boot-filters.ts';
+import { toCidr } from '../../src/lib/net/cidr.ts';
 import { DebianRoot, PROGRAM } from '../support/docker/debian-root.ts';
 import { eventually } from '../support/eventually.ts';
 import type { Host } from '../support/lab/lab.ts';
 import { isBlocked } from '../support/lab/sockets.ts';
 import { useLab } from '../support/lab/use-lab.ts';
+import { NFT_SAMPLES } from '../support/samples/rulesets.ts';
 import { testsAreSteps } from '../support/steps.ts';
 
 const DROP_IN = '/etc/systemd/system/docker.service.d/tsflannel-filter6.conf';
@@ -115,4 +119,35 @@ test("docker-opts and uninstall advise on Docker's nftables backend, and systemd
   expect(await root.shell('nft list table ip no-lan-routing')).toContain(
     'iifname "eth0" oifname "eth0" drop',
   );
+});
+
+test('all six drop-ins load together at a boot, also the two that share a table', async () => {
+  const filters = new BootFilters(root.pathOf('/'));
+  const subnet = { network: toCidr('fd05::/48'), subnet: toCidr('fd05::/64'), bridges: ['docker0'] };
+  await filters.sync('ingress', ['tsfl0']);
+  await filters.sync('subnet', [subnet]);
+  await filters.sync('bridge', { vxlan: { port: 8472, vni: 1 } });
+  // Not every kernel can match frames by their bridge.
+  const { restricted = [], 'restricted-by-address': frames = [] } = NFT_SAMPLES['tsflannel-restricted'];
+  await filters.sync('restrictions', [...restricted.filter(({ family }) => family !== 'bridge'), ...frames]);
+  await filters.sync('egress', NFT_SAMPLES['tsflannel-egress']['egress'] ?? []);
+  await filters.sync('departure', { ranges: [toCidr('10.5.0.0/16')], bridges: guessLocalBridges([]) });
+  await reboot();
+  await root.shell('systemctl start docker');
+
+  expect((await root.shell('nft list tables')).match(/(?<=^table )\S+ tsflannel.*/gm)?.sort()).toEqual([
+    'bridge tsflannel-restricted',
+    'ip tsflannel',
+    'ip tsflannel-egress',
+    'ip tsflannel-networks',
+    'ip tsflannel-restricted',
+    'ip tsflannel-traffic',
+    'ip6 tsflannel',
+    'ip6 tsflannel-egress',
+    'ip6 tsflannel-restricted',
+  ]);
+  expect((await root.shell('nft list table ip6 tsflannel')).match(/(?<=chain )\S+/g)).toEqual([
+    'tsf-subnet-filter',
+    'tsf-forward',
+  ]);
 });
