@@ -30,8 +30,10 @@ export interface HostState {
   readonly onLink: ReadonlySet<Ip>;
   /** The MACs of peers on the same L2, by next hop; null if a peer's packets are accepted from any MAC. */
   readonly macs: ReadonlyMap<Ip, Mac | null>;
-  /** The further MACs of peers that have a balancing bond, by next hop. */
-  readonly bondMacs?: ReadonlyMap<Ip, readonly Mac[]>;
+  /** The further MACs of peers, such as those of a balancing bond, by next hop. */
+  readonly furtherMacs?: ReadonlyMap<Ip, readonly Mac[]>;
+  /** The next hops of the peers whose packets are accepted from any MAC while the firewall records it. */
+  readonly watchedPeers?: ReadonlySet<Ip>;
   /** The interfaces that the containers of this host are behind, by subnet. */
   readonly bridges: ReadonlyMap<Cidr, string>;
   readonly engine: FirewallEngine | null;

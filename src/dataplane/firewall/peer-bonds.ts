@@ -57,7 +57,7 @@ export class PeerBonds {
    */
   async update(iface: string, resolved: ReadonlyMap<Ip, Mac | null>): Promise<void> {
     const bonded = [...this.#hosts].filter(([ip, host]) => resolved.get(ip) && this.#announced.has(host));
-    const neighbours = bonded.length === 0 ? [] : [...resolved, ...(await this.#gateways(iface))];
+    const neighbours = bonded.length === 0 ? [] : [...resolved, ...(await this.gateways(iface))];
     const owners = groupBy(neighbours, ([, mac]) => mac);
     const accepted = new Map<Ip, readonly Mac[]>();
     const ignored = new Set<string>();
@@ -79,7 +79,7 @@ export class PeerBonds {
   }
 
   /** The default gateways on an interface, with their MACs. */
-  async #gateways(iface: string): Promise<readonly (readonly [Ip, Mac])[]> {
+  async gateways(iface: string): Promise<readonly (readonly [Ip, Mac])[]> {
     const hops = (await this.#kernel.defaultRoutes()).flatMap(nextHopsOf);
     const gateways = hops.flatMap((hop) => (hop.iface === iface && hop.via !== null ? hop.via : []));
     const neighbours = await this.#kernel.neighboursOn(iface, gateways);

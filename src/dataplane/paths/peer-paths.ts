@@ -178,23 +178,6 @@ export class PeerPaths implements AsyncDisposable {
     return dead;
   }
 
-  /**
-   * The public addresses of the peers on our L2 whose direct path is failing, and none of whose other paths has replied
-   * since it began to fail.
-   */
-  get allDead(): ReadonlySet<Ip> {
-    const dead = new Set<Ip>();
-    for (const peer of this.#prober.peers.values()) {
-      const direct = pathOf(peer, 'direct');
-      const sinceMs = direct?.evidence.failingSinceMs ?? null;
-      if (!direct?.setup.possible || sinceMs === null) continue;
-      const others = peer.paths.filter((path) => path !== direct && path.setup.possible);
-      if (others.length > 0 && others.every(({ evidence }) => evidence.answeredSince(sinceMs) === null))
-        dead.add(direct.setup.via);
-    }
-    return dead;
-  }
-
   /** The subnets whose direct path is known to pass only pings; null until those of an earlier process have been read. */
   get ruledOut(): readonly Cidr[] | null {
     if (!this.#hasTargets) return null;

@@ -1,16 +1,18 @@
 /**
  * A host with two interfaces on one LAN may send from another MAC than ARP gives for its address. The firewall of its peer
- * drops those packets at first, until the peer's probes have shown that the MAC is the cause.
+ * drops those packets at first, until the peer has watched the host's MACs. Any other host keeps its MAC check.
  */
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { until } from '../../support/eventually.ts';
 import type { Agent } from '../../support/lab/agent.ts';
-import { containers, directPaths, type Named, startCluster } from '../../support/lab/cluster.ts';
+import { containers, directPaths, type Named, routeHas, startCluster } from '../../support/lab/cluster.ts';
 import type { Container } from '../../support/lab/lab.ts';
 import { ping, startTraffic } from '../../support/lab/probes.ts';
 import { useLab } from '../../support/lab/use-lab.ts';
+
+const DROP_ON_LAN = 'type filter hook prerouting priority -400; iifname eth0 ip saddr 10.5.0.0/16 drop';
 
 let a: Agent;
 let b: Agent;
@@ -28,6 +30,12 @@ useLab(async (lab) => {
   [a, b] = [cluster.agent('a'), cluster.agent('b')];
   box = await containers(lab, cluster.agents);
 });
+
+/** Whether the firewall of a lets the containers of b in only from one MAC. */
+async function checksMacOfB(): Promise<boolean> {
+  const table = await a.host.run(['nft', 'list table ip tsflannel']);
+  return /"eth0" \. [\da-f:]{17} \. 10\.5\.2\.0/.test(table) && !table.includes('"eth0" . 10.5.2.0');
+}
 
 /** Whether the firewall of b lets the containers of a in from any MAC. */
 async function acceptsAnyMac(): Promise<boolean> {
@@ -55,6 +63,32 @@ test("a restart of the peer's agent loses none of its packets", async () => {
   await b.restart();
   expect(await traffic.lost()).toBe(0);
   expect(await acceptsAnyMac()).toBe(true);
+});
+
+test('a short outage of the direct path does not turn off the check of a peer with one card', async () => {
+  await b.host.run(['nft', `table ip outage { chain c { ${DROP_ON_LAN}; }; }`]);
+  await routeHas(a.host, b.subnet, 'dev flannel.1');
+  await b.host.run(['nft', 'delete table ip outage']);
+  await directPaths([a, b]);
+  await until('a checks the MAC of b again', checksMacOfB);
+});
+
+test('of the findings that 2.0.0 has stored, only the true one stays, and no packet is lost', async () => {
+  const traffic = await startTraffic([[box('a'), box('b')]]);
+  for (const [agent, peer] of [
+    [a, b],
+    [b, a],
+  ] as const) {
+    await agent.stop();
+    const path = join(agent.runDir, 'observed.json');
+    const varyingPeers = [{ address: peer.host.address, isCertain: true }];
+    writeFileSync(path, JSON.stringify({ ...JSON.parse(readFileSync(path, 'utf8')), varyingPeers }));
+    await agent.agent();
+  }
+  await until('a accepts any MAC of b', async () => !(await checksMacOfB()));
+  await until('a checks the MAC of b again', checksMacOfB);
+  await until('the firewall of b accepts any MAC', acceptsAnyMac);
+  expect(await traffic.lost()).toBe(0);
 });
 
 test('down forgets that the host has several MACs', async () => {

@@ -134,7 +134,11 @@ export const PLAIN: FirewallConfig = {
     },
   ],
   iface: 'eth0',
-  peers: peersBehind('flannel.1', 'flannel-v6.1'),
+  peers: [
+    ...peersBehind('flannel.1', 'flannel-v6.1'),
+    { subnet: toCidr('10.5.44.0/24'), iface: 'eth0', mac: null, isWatched: true },
+    { subnet: toCidr('fd05:0:0:44::/64'), iface: 'eth0', mac: null, isWatched: true },
+  ],
   clamps: ['10.5.3.0/24', 'fd05:0:0:3::/64'].map((subnet) => ({ subnet: toCidr(subnet), mtu: 1_400 })),
   counted: ['10.5.2.0/24', '10.5.3.0/24', 'fd05:0:0:2::/64'].map(toCidr),
   hasProbes: true,

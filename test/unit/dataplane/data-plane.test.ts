@@ -181,7 +181,7 @@ test('the route to a new peer does not wait for a pending firewall update', asyn
   while (!plane.ready) await turn();
 });
 
-test('a peer with a replaced NIC is accepted by its new MAC without waiting for the next resync', async () => {
+test('a peer with a replaced NIC is accepted from any MAC without waiting for the next resync', async () => {
   const [old, fresh] = [2, 3].map((last) => localMac(Uint8Array.of(2, 0, 0, 0, 0, last))) as [Mac, Mac];
   const kernel = new FakeKernel();
   const ip = toIp(peer.address);
@@ -200,7 +200,8 @@ test('a peer with a replaced NIC is accepted by its new MAC without waiting for 
   expect(macs.at(-1)).toBe(old);
   kernel.neighbours = [{ iface: 'eth0', ip, mac: fresh }];
   kernel.emit({ kind: 'mac', iface: 'eth0', ip, mac: fresh });
-  while (macs.at(-1) !== fresh) await turn();
+  while (macs.at(-1) === old) await turn();
+  expect(macs.at(-1)).toBeNull();
 });
 
 test('a new peer causes one firewall update, with no temporary MSS clamp while its direct path is unverified', async () => {

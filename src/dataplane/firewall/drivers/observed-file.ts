@@ -41,8 +41,10 @@ export interface Observed {
 /** A peer whose frames have source MACs other than the one that ARP gives for its address. */
 export interface VaryingPeer {
   readonly address: Ip;
-  /** True if the peer's tunnel responded while its direct path failed, which rules out a short outage of the peer. */
+  /** Whether named networks accept any MAC from the peer too. */
   readonly isCertain: boolean;
+  /** Set if packets from other MACs were seen. 2.0.0 leaves it out, because it only inferred them from an outage. */
+  readonly isObserved?: boolean;
 }
 
 /** The content of the file. */
@@ -68,7 +70,10 @@ const observedFile = openObject({
   4: observed,
   6: observed,
   varyingPeers: optional(
-    list(openObject({ address: ip, isCertain: boolean }), FAMILIES.length * MEMBERS_MAX),
+    list(
+      openObject({ address: ip, isCertain: boolean, isObserved: optional(boolean) }),
+      FAMILIES.length * MEMBERS_MAX,
+    ),
   ),
   // A host that moves to another subnet holds two in each family.
   pingOnly: optional(list(cidr, 2 * FAMILIES.length * MEMBERS_MAX)),
