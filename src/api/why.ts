@@ -41,8 +41,20 @@ export interface PacketQuery {
 export const tcpPort = integer(1, 65_535);
 
 export const LISTENERS_MAX = 16;
-/** The TCP sockets on which a container listens. Sockets on loopback are listed only for an examined port. */
-export const listeners = list(openObject({ address: ip, port: tcpPort }), LISTENERS_MAX);
+/** Names of hosts, containers and interfaces: any text without control characters, which a terminal would obey. */
+const name = text(/^\P{Cc}{0,255}$/u);
+
+const listener = openObject({
+  address: ip,
+  port: tcpPort,
+  /** The sidecar that has this socket in the container's former network namespace, where nothing reaches it. */
+  stranded: optional(name),
+});
+/**
+ * The TCP sockets on which a container listens. Sockets on loopback, and those of stranded sidecars, are listed only for an
+ * examined port.
+ */
+export const listeners = list(listener, LISTENERS_MAX);
 export type Listeners = ReturnType<typeof listeners>;
 
 /** A bridge that is down, or lacks its gateway address in one or both families. */
@@ -52,6 +64,19 @@ const bridgeFault = openObject({
   isDown: boolean,
 });
 export type BridgeFault = ReturnType<typeof bridgeFault>;
+
+/** What keeps a container's replies from another host. */
+const replyFault = openObject({
+  container: name,
+  /**
+   * `elsewhere`: they leave by a network or device that does not lead there. `strict-host`, `strict-container`: an rp_filter
+   * objects to their route. `lost`: there is no route. `custom`: the container has routing of its own, which may work.
+   */
+  kind: oneOf('elsewhere', 'strict-host', 'strict-container', 'lost', 'custom'),
+  /** The network or device by which they leave. */
+  through: optional(name),
+});
+export type ReplyFault = ReturnType<typeof replyFault>;
 
 /** The placeholder for `ip` in a request for a name that only the sender's host can resolve. */
 export const NO_ADDRESS: Ip = toIp('0.0.0.0');
@@ -71,8 +96,6 @@ export const whyFields = {
 
 const ASCII_CHARS_MAX = 400;
 const ascii = text(new RegExp(`^[\\x20-\\x7e]{0,${ASCII_CHARS_MAX}}$`));
-/** Names of hosts and interfaces: any text without control characters, which a terminal would obey. */
-const name = text(/^\P{Cc}{0,255}$/u);
 const mtu = integer(0, 2 ** 31 - 1);
 const link = openObject({ name, up: boolean, mtu });
 
@@ -157,6 +180,8 @@ export const hostView = openObject({
   port: optional(tcpPort),
   /** The listening sockets of the container at the examined address and port; left out if they are unknown. */
   listeners: optional(listeners),
+  /** Set if the container at the examined address may not be able to reply to the host that asks. */
+  replyFault: optional(replyFault),
   /** Set if the examined address has changed hands, and is still closed to the host that asks. */
   isClosed: optional(boolean),
   /** The running container at the examined address, if the address is bound to a bridge port that no longer exists. */

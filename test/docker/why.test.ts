@@ -9,6 +9,8 @@ import type { WhyAnswer } from '../../src/api/answers.ts';
 import type { Problem } from '../../src/api/status.ts';
 import { mapLimited } from '../../src/lib/async/map-limited.ts';
 import { groupBy } from '../../src/lib/collections/group-by.ts';
+import { cidrContains, toCidr } from '../../src/lib/net/cidr.ts';
+import { toIp } from '../../src/lib/net/ip.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
 import { ENGINES } from '../support/docker/docker-engine.ts';
 import { becomes, eventually } from '../support/eventually.ts';
@@ -19,7 +21,7 @@ import { SEED } from '../support/seed.ts';
 import { alternativesIn, follow, isFollowable } from './why/advice.ts';
 import { Application } from './why/application.ts';
 import { FAULTS, type Fault } from './why/faults.ts';
-import { containerOf, generateLayout, type Layout, type Service } from './why/layout.ts';
+import { containerOf, generateLayout, type Layout, PORT, type Service, SHARED } from './why/layout.ts';
 import { generateHealthyLayout, justifiedWarnings } from './why/mistakes.ts';
 import {
   CLOSED_PORT,
@@ -61,7 +63,7 @@ interface Outcome {
 
 let host: Named<GuideHost>;
 const verdicts = { works: 0, cause: 0, unknown: 0 };
-const checked = { causes: 0, advice: 0 };
+const checked = { causes: 0, advice: 0, onTwoNetworks: 0 };
 
 useLab(async (lab) => {
   host = await composeHosts(lab, ENGINES.at(-1), ROUTER, true);
@@ -140,6 +142,24 @@ async function checkEgress(application: Application, network: string): Promise<v
   );
   const names = members.map(nameOf);
   expect.soft(names.filter((name) => listed.includes(name))).toEqual(names.filter((_, at) => responders[at]));
+}
+
+/** Expects that another host reaches each container that is on its project's network and on the shared one. */
+async function checkTwoNetworks({ containers }: Application): Promise<void> {
+  const onBoth = containers.filter(
+    ({ service }) => service.networks.toSorted().join() === `default,${SHARED}`,
+  );
+  for (const server of onBoth) {
+    const subnet = toCidr(host(server.host).agent.subnet);
+    const address = server.addresses.find((each) => cidrContains(subnet, toIp(each)));
+    const from = host(server.host === 'a' ? 'b' : 'a').agent.host;
+    const responder = async (): Promise<string> =>
+      (
+        await from.tryRun(['busybox', 'timeout', '3', 'busybox', 'nc', `${address}`, `${PORT}`])
+      ).stdout.trim();
+    await becomes(`the response at ${address}`, responder, nameOf(server));
+    checked.onTwoNetworks++;
+  }
 }
 
 function hasAdvice({ answer }: Outcome): boolean {
@@ -313,6 +333,7 @@ test.for(SEEDS)(
     const [outcomes] = await Promise.all([
       mapLimited(Array.from({ length: EFFORT.questions }, draw), 5, (question) => ask(application, question)),
       ...layout.networks.map(({ name }) => checkEgress(application, name)),
+      checkTwoNetworks(application),
     ]);
     await Promise.all(hosts.map((on) => checkWarnings(layout, on)));
 
@@ -334,4 +355,5 @@ test('at most a tenth of the verdicts are unknown', () => {
   expect(verdicts.unknown).toBeLessThanOrEqual((verdicts.works + verdicts.cause + verdicts.unknown) / 10);
   expect(verdicts.works).toBeGreaterThan(0);
   expect(checked.causes).toBeGreaterThan(0);
+  expect(checked.onTwoNetworks).toBeGreaterThan(0);
 });

@@ -84,6 +84,7 @@ export const PIECES: readonly Piece[] = [
       'docker/names': ['docker/compose-guide', 'lab/scenarios/names'],
       'docker/outages': [],
       'docker/removal': ['docker/teardown', 'lab/firewall/subnet-filter'],
+      'docker/reply-routes': ['integration/agent/operations/reports/why-server'],
       'docker/returns': ['lab/scenarios/connections', 'unit/diagnose/connections/', 'unit/ui/faults'],
       'docker/stopped-docker': ['docker/real-engine', 'docker/service'],
       'docker/stopping': ['docker/services', 'integration/runtime/engine/engine-watcher'],

@@ -10,7 +10,6 @@ import { groupBy } from '../../lib/collections/group-by.ts';
 import { bridgeRanges } from '../../lib/net/bridges.ts';
 import { existingNetwork } from '../../runtime/cni/existing-network.ts';
 import { readNamesInUse, readUsualCniFolders } from '../../runtime/cni/host-files.ts';
-import { defaultRouteProblems } from '../../runtime/containers/default-route.ts';
 import { findSharedMacs, sharedMacProblem } from '../../runtime/containers/shared-macs.ts';
 import { installedRuntime, isStartedBySystemd } from '../../runtime/engine/engine-socket.ts';
 import { DEFAULT_DEVICE, DOCKER_BRIDGES } from '../../runtime/names.ts';
@@ -120,7 +119,6 @@ export function runtimeProblems(agent: LocalParts, dataDir: string): readonly Pr
   if (state === null) return isDockerStopped(agent, dataDir) ? [problem('docker-not-running', {})] : [];
   const { environment, root } = agent.network.system;
   const isFilteredAtBoot = !isStartedBySystemd(environment) || new BootFilters(root).exists('ingress');
-  const docker = { networks: state.networks, containers: agent.extras.engine.containers };
   const { services, lastLists } = agent.extras;
   const present = agent.extras.read('reports', ({ containers }) => containers.present());
   const wanted = {
@@ -133,7 +131,6 @@ export function runtimeProblems(agent: LocalParts, dataDir: string): readonly Pr
   };
   return [
     ...engineProblems(state, wanted, isFilteredAtBoot),
-    ...defaultRouteProblems(docker, network.leases),
-    ...findSharedMacs(docker.containers, docker.networks).map(sharedMacProblem),
+    ...findSharedMacs(agent.extras.engine.containers, state.networks).map(sharedMacProblem),
   ];
 }

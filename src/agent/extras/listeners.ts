@@ -18,5 +18,21 @@ export function listenersAt(agent: LocalParts, ip: Ip, refused: readonly number[
   if (!sockets) return undefined;
   const onRefused = sockets.filter(({ port }) => refused.includes(port));
   const others = sockets.filter(({ address, port }) => !refused.includes(port) && !isLoopback(address));
-  return [...onRefused, ...others.sort((a, b) => a.port - b.port)].slice(0, LISTENERS_MAX);
+  const unserved = refused.filter((port) => !onRefused.some((socket) => socket.port === port));
+  const stranded = unserved.length === 0 ? [] : strandedListeners(agent, container.id, ip, unserved);
+  return [...onRefused, ...stranded, ...others.sort((a, b) => a.port - b.port)].slice(0, LISTENERS_MAX);
+}
+
+/** The sockets on these ports of the sidecars that a restart of `owner` has left in a namespace without its address. */
+function strandedListeners(agent: LocalParts, owner: string, ip: Ip, ports: readonly number[]): Listeners {
+  const { system } = agent.network;
+  return agent.extras.engine.containers.flatMap(({ id, name, networkOwner, details }) => {
+    if (networkOwner !== owner || !details?.pid) return [];
+    const sidecar = { id, pid: details.pid };
+    if (system.readNetworkStack(sidecar)?.addresses.includes(ip) !== false) return [];
+    const sockets = system.boundSockets(sidecar, 'tcp') ?? [];
+    return sockets
+      .filter(({ port }) => ports.includes(port))
+      .map((socket) => ({ ...socket, stranded: name }));
+  });
 }

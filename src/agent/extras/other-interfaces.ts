@@ -1,12 +1,16 @@
-/** Tells the firewall which interfaces the shared network's containers have on other networks. */
+/** Tells the firewall which interfaces the shared network's containers have on other networks, and checks their replies. */
 import { otherInterfaces } from '../../dataplane/firewall/rules/main/also-shared.ts';
 import { isNetworkBridge } from '../../dataplane/firewall/rules/networks/bridge-filter.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { type NetworkRole, StartingContainers } from '../../runtime/containers/starting-containers.ts';
 import { containerNetwork, isOnLease } from '../../runtime/networks/problems.ts';
 import type { ExtraContext, Hooks } from './extra.ts';
+import { ReplyRouteWatch } from './reply-routes.ts';
 
-export function followOtherInterfaces({ network, extras: { engine }, resources }: ExtraContext): Hooks {
+export function followOtherInterfaces(context: ExtraContext): Hooks {
+  const { network, resources, parts } = context;
+  const { engine } = context.extras;
+  const replies = parts.add(new ReplyRouteWatch(context));
   const subnets = (): readonly Cidr[] => {
     const own = containerNetwork(network.dataPlane.snapshot);
     return [...(own?.leases ?? []), ...(own?.draining ?? [])];
@@ -41,6 +45,7 @@ export function followOtherInterfaces({ network, extras: { engine }, resources }
     onLeases: update,
     onEngine: () => {
       starting.noteRead();
+      replies.wake();
       return update();
     },
     onEngineEvent: async (event) => (await starting.noteEvent(event)) && update(),

@@ -2,7 +2,7 @@
 
 import { duration } from '../../lib/text/duration.ts';
 import type { Container } from '../applications.ts';
-import type { Conclusion } from '../why.ts';
+import type { Conclusion, ReplyFault } from '../why.ts';
 import type { CauseCode } from './cause-codes.ts';
 import { cause, unknown } from './conclusions.ts';
 import { commandWord } from './definition.ts';
@@ -58,6 +58,45 @@ export function unresponsiveContainer(container: Container, ip: string): Conclus
   return unknown(
     `${container.name} on ${container.node.name} is running with the address ${ip}, but does not reply to its own host. Its firewall may drop the packets, or its interface may be detached from the bridge.`,
     `Check the firewall inside the container first. ${reattachment(container)}`,
+  );
+}
+
+/** The conclusion for a sidecar that listens on the port, but in the network namespace that `owner` had before a restart. */
+export function strandedServer(sidecar: string, { name: owner, node }: Container, port: number): Conclusion {
+  return cause(
+    'container-detached',
+    `${sidecar} on ${node.name} listens on TCP port ${port}, but has no network. It uses that of ${owner} (network_mode), and has stayed in the namespace that ${owner} had before a restart.`,
+    `Run "docker restart ${commandWord(sidecar, 'CONTAINER')}" on ${node.name}.`,
+  );
+}
+
+/** The conclusion for a container on `host` that does not reply to the host `client`. */
+export function replyConclusion(
+  { container, kind, through }: ReplyFault,
+  host: string,
+  client: string,
+): Conclusion {
+  const subject = `${container} on ${host}`;
+  if (kind === 'custom')
+    return unknown(
+      `${subject} does not reply to ${client}. It has routing of its own, as for a VPN, so its host cannot tell where its replies go.`,
+      `Check the routes and the firewall inside the container: its replies to the container network must go to ${host}.`,
+    );
+  if (kind === 'lost')
+    return cause(
+      'no-route-there',
+      `${subject} has lost its route for replies to ${client}, as by a command inside the container.`,
+      `Unless that is intended, run "docker restart ${commandWord(container, 'CONTAINER')}" on ${host}, and then restart any container that uses its network.`,
+    );
+  const obstacle = {
+    elsewhere: `Its replies follow that route, which does not lead to ${client}.`,
+    'strict-host': `So the strict reverse path filter (rp_filter) of ${host} drops its replies.`,
+    'strict-container': 'So its own strict reverse path filter (rp_filter) drops the packets of other hosts.',
+  }[kind];
+  return cause(
+    kind === 'elsewhere' ? 'no-route-there' : 'reverse-path',
+    `${subject} has its default route on ${through}. ${obstacle}`,
+    'Put it and its clients on a named network ("tsflannel network create NAME"), which works beside other networks.',
   );
 }
 

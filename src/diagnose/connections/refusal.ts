@@ -1,6 +1,7 @@
 /** Says why a running container refuses connections to a TCP port. Pure. */
 import type { Container } from '../../api/applications.ts';
 import { cause } from '../../api/problems/conclusions.ts';
+import { strandedServer } from '../../api/problems/container-conclusions.ts';
 import { commandWord, list } from '../../api/problems/definition.ts';
 import type { Conclusion, Listeners } from '../../api/why.ts';
 import { type Ip, isLoopback } from '../../lib/net/ip.ts';
@@ -8,7 +9,7 @@ import { type Ip, isLoopback } from '../../lib/net/ip.ts';
 /** Whether a socket is bound to the address and port. One at `::` counts for IPv4 too. */
 export function listensAt(listeners: Listeners, ip: Ip, port: number | null): boolean {
   const accepting: readonly string[] = [ip, '::', ...(ip.includes(':') ? [] : ['0.0.0.0'])];
-  return listeners.some((each) => each.port === port && accepting.includes(each.address));
+  return listeners.some((each) => each.port === port && !each.stranded && accepting.includes(each.address));
 }
 
 /**
@@ -21,8 +22,12 @@ export function refusal(
   port: number,
   listeners: Listeners | undefined,
 ): Conclusion | null {
+  const onPort = (listeners ?? []).filter((each) => each.port === port);
+  const [sidecar] = onPort.map(({ stranded }) => stranded);
+  if (sidecar !== undefined) return strandedServer(sidecar, server, port);
+
   const subject = `${server.name} on ${server.node.name}`;
-  const bound = (listeners ?? []).filter((each) => each.port === port).map(({ address }) => address);
+  const bound = onPort.map(({ address }) => address);
   const wildcard = ip?.includes(':') ? '::' : '0.0.0.0';
   if (bound.some((address) => address === ip || address === wildcard)) return null;
   // A socket at :: may or may not accept IPv4, because the kernel's list of sockets does not show IPV6_V6ONLY.
@@ -58,7 +63,11 @@ export function refusal(
     );
   if (listeners === undefined)
     return cause('port-closed', closed, 'Check the port, and that the program listens on all addresses.');
-  const open = new Set(listeners.filter(({ address }) => !isLoopback(address)).map((each) => `${each.port}`));
+  const open = new Set(
+    listeners
+      .filter(({ address, stranded }) => !isLoopback(address) && !stranded)
+      .map((each) => `${each.port}`),
+  );
   if (open.size > 0)
     return cause(
       'port-closed',

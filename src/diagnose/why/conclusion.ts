@@ -14,6 +14,7 @@ import {
   peerConclusion,
   works,
 } from '../../api/problems/conclusions.ts';
+import { replyConclusion } from '../../api/problems/container-conclusions.ts';
 import type { PeerFault } from '../../api/problems/peer-fault.ts';
 import { relayedBy, relayInUse } from '../../api/relayed.ts';
 import { isPathUp, listPaths } from '../../api/status.ts';
@@ -122,9 +123,12 @@ function concludeRemote(
   }
   if (refusal !== null) return refusal;
   if (port !== undefined && hasReply) return inconclusive ?? CAUSES.portFiltered(peer, ip, port.number);
+  const astray = view.replyFault ? replyConclusion(view.replyFault, peer, host) : null;
+  if (astray?.kind === 'cause' && view.presence !== 'absent') return astray;
   return (
     containerFault(facts, remote, view) ??
     inconclusive ??
+    astray ??
     (view.presence === 'answers' ? INCONCLUSIVE.onlyOwnHost(peer, ip) : INCONCLUSIVE.noReply(peer, ip))
   );
 }

@@ -57,7 +57,8 @@ export function serverFault(facts: GatheredFacts): Conclusion | null {
   // A server without any open port may be starting, or waiting for the very network that it lacks.
   if (port === undefined || !answer.listeners?.length) return null;
   // A socket on "::" also accepts IPv4 unless it is IPv6-only, which only a probe can tell.
-  if (answer.listeners.some((each) => each.port === port && each.address === '::')) return null;
+  if (answer.listeners.some((each) => each.port === port && each.address === '::' && !each.stranded))
+    return null;
   return refusal(server, answer.facts.ip, port, answer.listeners);
 }
 

@@ -8,7 +8,7 @@ import type { HostState, NoRoute, Sender } from './observations.ts';
 
 type HostAddresses = Pick<HostState, 'addresses'>;
 
-const RUNTIME_DEVICE: RegExp = /^eth\d+$/;
+export const RUNTIME_DEVICE: RegExp = /^eth\d+$/;
 
 /**
  * The route that a container uses for `ip`, or why it has none. If its routing table is unknown, the route that the
@@ -59,7 +59,7 @@ export function isStranded({ topology, container, stack }: Sender): boolean {
  * Whether the sender has sent anything on a device that the runtime did not create. This detects a VPN, whose
  * policy routing rules /proc does not show.
  */
-export function usesOwnDevice({ stack }: Sender): boolean {
+export function usesOwnDevice({ stack }: Pick<Sender, 'stack'>): boolean {
   const sending = stack?.devices.filter(({ hasSent }) => hasSent) ?? [];
   return sending.some(({ name }) => name !== 'lo' && !RUNTIME_DEVICE.test(name));
 }
@@ -77,7 +77,7 @@ export function hasAddress({ addresses }: HostAddresses, ip: Ip): boolean {
   return addresses.some((address) => address.ip === ip);
 }
 
-function longestMatch(routes: readonly ContainerRoute[], ip: Ip): ContainerRoute | undefined {
+export function longestMatch(routes: readonly ContainerRoute[], ip: Ip): ContainerRoute | undefined {
   const matching = routes.filter(({ dst }) => cidrContains(dst, ip));
   return matching.sort((a, b) => cidrLength(b.dst) - cidrLength(a.dst))[0];
 }

@@ -16,6 +16,10 @@ export interface NetworkStack {
   readonly addresses: readonly Ip[];
   /** The main table for IPv4, and all tables for IPv6. Of the routes to one prefix, the preferred one comes first. */
   readonly routes: readonly ContainerRoute[];
+  /** Set if IPv4 has routes in further tables, as for policy routing. */
+  readonly hasOtherTables?: true;
+  /** How many packets its rp_filter has dropped; left out if none. */
+  readonly reversePathDrops?: number;
 }
 
 /**
@@ -33,6 +37,8 @@ const RTF_LOCAL = 0x8000_0000;
 /** A row of /proc/net/dev. Captures the device's name and the bytes sent. */
 const DEVICE_ROW: RegExp = /^ *(\S+): *(?:\d+ +){8}(\d+)/gm;
 const ADDRESS_ROW: RegExp = /-- ([\d.]+)\n(?: +\/.*\n)*? +\/32 host LOCAL/g;
+/** The heading of a table other than `main` and `local` in /proc/net/fib_trie. */
+const OTHER_TABLE: RegExp = /^Id \d+:$/m;
 
 /**
  * The devices, addresses and routes of a container; null if its process is gone or cannot be seen, or has too
@@ -45,12 +51,13 @@ export function readNetworkStack(container: ContainerProcess): NetworkStack | nu
     route: read('route'),
     trie: read('fib_trie'),
     route6: read('ipv6_route'),
+    netstat: read('netstat'),
   });
 }
 
-/** Parses the files dev, route, fib_trie and ipv6_route of /proc/net. Pure. */
+/** Parses the files dev, route, fib_trie, ipv6_route and netstat of /proc/net. Pure. */
 export function parseNetworkStack(
-  files: Record<'dev' | 'route' | 'trie' | 'route6', string>,
+  files: Record<'dev' | 'route' | 'trie' | 'route6' | 'netstat', string>,
 ): NetworkStack | null {
   const devices = [...files.dev.matchAll(DEVICE_ROW)].map(([, name = '', sentBytes]) => ({
     name,
@@ -64,11 +71,21 @@ export function parseNetworkStack(
   const entries6 = rows6.map(parseRoute6).sort((a, b) => a.metric - b.metric);
   const addresses6 = entries6.filter(({ isLocal }) => isLocal).map(({ route }) => cidrBase(route.dst));
   const routes6 = entries6.filter(({ isLocal }) => !isLocal).map(({ route }) => route);
+  const reversePathDrops = counterIn(files.netstat, 'IPReversePathFilter');
   return {
     devices,
     addresses: [...new Set([...addresses, ...addresses6])],
     routes: [...rows.map(parseRoute), ...routes6],
+    ...(OTHER_TABLE.test(files.trie) && { hasOtherTables: true }),
+    ...(reversePathDrops > 0 && { reversePathDrops }),
   };
+}
+
+/** A counter of /proc/net/netstat, in which each line of names is followed by one of values; 0 if it is missing. */
+function counterIn(netstat: string, name: string): number {
+  const lines = netstat.split('\n').map((line) => line.split(' '));
+  const at = lines.findIndex((words) => words.includes(name));
+  return Number(lines[at + 1]?.[lines[at]?.indexOf(name) ?? -1] ?? 0);
 }
 
 function parseRoute([, device = '', dst = '', gateway = '', mask = '']: RegExpMatchArray): ContainerRoute {

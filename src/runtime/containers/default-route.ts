@@ -1,43 +1,6 @@
-/**
- * Finds the network that provides a container's default route, and the containers whose default route makes them
- * unreachable from other hosts. Pure.
- */
-import { problem } from '../../api/problems/catalogue.ts';
-import type { Problem } from '../../api/status.ts';
-import type { Cidr } from '../../lib/net/cidr.ts';
+/** Finds the network that provides a container's default route. Pure. */
 import type { EngineNetwork } from '../engine/engine.ts';
-import type { DockerContents } from '../networks/network-plan.ts';
-import { isOnLease } from '../networks/problems.ts';
 import type { EngineEndpoint, ListedContainer } from './containers.ts';
-
-/**
- * Finds containers that other hosts cannot reach because of their default route. A network in this host's subnet gives a
- * container a route to that subnet only, so replies to other hosts follow the default route, and are dropped if that
- * leads through another bridge. Named networks are not affected: their whole range is on-link.
- */
-export function defaultRouteProblems(
-  { networks, containers }: Pick<DockerContents, 'networks' | 'containers'>,
-  leases: readonly Cidr[],
-): readonly Problem[] {
-  const byId = new Map(networks.map((network) => [network.id, network]));
-  return networks
-    .filter((network) => isOnLease(network, leases))
-    .flatMap((shared) => {
-      const affected = containers.flatMap((container) => {
-        if (
-          container.state === 'stopped' ||
-          !container.endpoints.some(({ network }) => network === shared.id)
-        )
-          return [];
-        const chosen = defaultRouteNetwork(container, byId);
-        return chosen === undefined || chosen === shared
-          ? []
-          : [`${container.name} (through ${chosen.name})`];
-      });
-      if (affected.length === 0) return [];
-      return [problem('container-gateway-elsewhere', { name: shared.name, containers: affected.sort() })];
-    });
-}
 
 export function defaultRouteNetwork(
   container: ListedContainer,

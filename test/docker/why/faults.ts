@@ -2,7 +2,7 @@
 import type { CauseCode } from '../../../src/api/problems/cause-codes.ts';
 import { ROUTER } from '../../support/docker/compose-guide.ts';
 import type { Application } from './application.ts';
-import { type ComposeService, containerOf } from './layout.ts';
+import { type ComposeService, containerOf, SHARED } from './layout.ts';
 import { INTERNET, ownerOf, type Question, type Running } from './questions.ts';
 
 export interface Scene {
@@ -88,6 +88,24 @@ export const FAULTS: readonly Fault[] = [
     suits: (scene) =>
       crossesHosts(scene) && namedNetworkOf(scene.application, scene.question.server) !== undefined,
     plant: (scene) => misplace(scene, scene.question.server ?? scene.question.client),
+  },
+  {
+    name: "a VPN that has taken the server's default route",
+    cause: 'no-route-there',
+    suits: (scene) =>
+      crossesHosts(scene) &&
+      scene.question.server?.service.networks.includes(SHARED) === true &&
+      namedNetworkOf(scene.application, scene.question.server) === undefined,
+    async plant({ application, question }) {
+      const { host, service } = question.server ?? question.client;
+      const { namespace } = await application.host(host).engine.container(containerOf(service));
+      await namespace.configure([
+        'tuntap add tun0 mode tun',
+        'link set tun0 up',
+        'route add 0.0.0.0/1 dev tun0',
+      ]);
+      return () => namespace.ip('link delete tun0');
+    },
   },
   {
     name: 'a host that is off',

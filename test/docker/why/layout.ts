@@ -123,6 +123,8 @@ function generateProject(random: Random, options: ProjectOptions): readonly Serv
   const inFront = [[main], [main, 'default'], [main, 'default'], [main, 'back'], [main, 'default', 'back']];
   const behind = [['default'], ['back'], [second], [second, 'back'], [SHARED], [SHARED, 'default']];
   const usual = [...inFront, [main, second], [main, SHARED]];
+  // Most services of such a project are on the shared network too, as in the guide to Docker.
+  const isOnShared = random.chance(0.4);
 
   function generateService(name: string, place: number): Service {
     const hostname = oneOf(random, [null, null, `${name}-node`, `${name}.${project}.test`]);
@@ -136,7 +138,10 @@ function generateProject(random: Random, options: ProjectOptions): readonly Serv
       project,
       name,
       hosts: oneOf(random, [home, home, home, hosts, random.sample(hosts, 1)]),
-      networks: oneOf(random, name === 'app' ? usual : [...usual, ...behind]),
+      networks:
+        isOnShared && random.chance(0.7)
+          ? ['default', SHARED]
+          : oneOf(random, name === 'app' ? usual : [...usual, ...behind]),
       furtherNames: [hostname, service, aliasOf(name)].filter((each) => each !== null),
       publishedPort,
       settings: {

@@ -21,10 +21,7 @@ const NAME_CLASHES = [
 
 const MISTAKES: readonly Mistake[] = [
   [['docker0-outside-lease'], anyService(({ settings }) => settings.network_mode === 'bridge')],
-  [
-    ['container-gateway-elsewhere'],
-    anyService(({ networks }) => networks.includes(SHARED) && networks.length > 1),
-  ],
+  [['container-gateway-elsewhere'], hasSharedBesideNamed],
   [['containers-outside-lease'], hasSplitProject],
   [NAME_CLASHES, (layout) => projectsOf(layout).length > 1],
   [['egress-bypassed', 'egress-projects-unlisted'], anyOption(/^--egress=(audit|internet)/)],
@@ -56,6 +53,12 @@ function anyOption(pattern: RegExp): (layout: Layout) => boolean {
 
 function projectsOf({ services }: Layout): readonly string[] {
   return [...new Set(services.map(({ project }) => project))];
+}
+
+/** Whether a container of the shared network may have its default route on a named network. */
+function hasSharedBesideNamed({ networks, services }: Layout): boolean {
+  const onShared = services.filter((service) => service.networks.includes(SHARED));
+  return onShared.some((service) => networks.some(({ name }) => service.networks.includes(name)));
 }
 
 /** Whether a host runs a part of a project that no other host can reach. */

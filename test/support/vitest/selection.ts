@@ -55,6 +55,7 @@ const DEFAULT: Selection = {
     'integration/agent/operations/reports/why-named-network',
     'integration/agent/operations/reports/why-restricted',
     'integration/agent/operations/reports/why-sender',
+    'integration/agent/operations/reports/why-server',
     'integration/agent/operations/reports/why-targets',
     'integration/agent/operations/teardown/forwarding-notice',
     'integration/cli/ordinary-size',

@@ -50,7 +50,7 @@ test('the tables of /proc/net give devices, addresses and routes', () => {
     '     |-- 172.17.0.2\n        /32 link UNICAST\n        /32 host LOCAL',
     '     |-- 172.17.255.255\n        /32 link BROADCAST',
   ].join('\n');
-  expect(parseNetworkStack({ dev, route, trie, route6: '' })).toEqual({
+  expect(parseNetworkStack({ dev, route, trie, route6: '', netstat: '' })).toEqual({
     devices: [
       { name: 'lo', hasSent: false },
       { name: 'eth0', hasSent: true },
@@ -72,7 +72,7 @@ test('the IPv6 table gives addresses, and routes in the order of their metrics',
     `${any} 00 ${any} 00 ${inSubnet(1)} 00000400 00000001 00000000 00000003     eth0`,
     `${inSubnet(2)} 80 ${any} 00 ${any} 00000000 00000002 00000000 80200001     eth0`,
   ].join('\n');
-  expect(parseNetworkStack({ dev, route: '', trie: '', route6 })).toMatchObject({
+  expect(parseNetworkStack({ dev, route: '', trie: '', route6, netstat: '' })).toMatchObject({
     addresses: ['fd05::2'],
     routes: [
       { dst: 'fd05::/64', device: 'eth0', gateway: null },
@@ -82,8 +82,20 @@ test('the IPv6 table gives addresses, and routes in the order of their metrics',
   });
 });
 
+test('policy routing and the drops of rp_filter are noticed', () => {
+  const trie = 'Id 200:\n  |-- 0.0.0.0\n     /0 universe UNICAST\nMain:\n';
+  const netstat =
+    'TcpExt: TCPAbortFailed IPReversePathFilter TCPTimeWaitOverflow\nTcpExt: 1 7 2\nIpExt: InNoRoutes\nIpExt: 3\n';
+  expect(parseNetworkStack({ dev, route: '', trie, route6: '', netstat })).toMatchObject({
+    hasOtherTables: true,
+    reversePathDrops: 7,
+  });
+});
+
 test('too many routes, and a process of another container, give nothing', () => {
-  expect(parseNetworkStack({ dev, route: DEFAULT_ROW.repeat(5_000), trie: '', route6: '' })).toBeNull();
+  expect(
+    parseNetworkStack({ dev, route: DEFAULT_ROW.repeat(5_000), trie: '', route6: '', netstat: '' }),
+  ).toBeNull();
   expect(readNetworkStack({ id: 'f'.repeat(64), pid: process.pid })).toBeNull();
   expect(readNetworkStack({ id: '/', pid: process.pid })?.addresses).toContain('127.0.0.1');
 });

@@ -4,7 +4,6 @@ import type { NamedNetwork } from '../../../../src/cluster/state/networks/named-
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { type ListedContainer, parseContainer } from '../../../../src/runtime/containers/containers.ts';
-import { defaultRouteProblems } from '../../../../src/runtime/containers/default-route.ts';
 import type { EngineNetwork } from '../../../../src/runtime/engine/engine.ts';
 import { labelsOf } from '../../../../src/runtime/networks/network-driver.ts';
 import {
@@ -151,32 +150,6 @@ describe('the plan for a named network', () => {
     const created = container('new', 'created', { shop: { NetworkID: '' } });
     expect(plan([WANTED], [managed()], stranded)).toBe('ready network-containers-stranded');
     expect(plan([WANTED], [managed()], created)).toBe('ready');
-  });
-});
-
-describe('a container on the shared network and another one', () => {
-  const lease = '10.5.1.0/24';
-  const isReported = (other: EngineNetwork, onDefault: object = {}, state = 'running'): boolean => {
-    const containers = [container('api', state, { tsflannel: onDefault, [other.name]: {} })];
-    const networks = [foreign('tsflannel', lease), other];
-    return defaultRouteProblems({ networks, containers }, [toCidr(lease)]).some(({ text }) =>
-      text.includes(`api (through ${other.name})`),
-    );
-  };
-  const own = (name: string, rest: Partial<EngineNetwork> = {}): EngineNetwork =>
-    foreign(name, '172.18.0.0/16', rest);
-
-  test('is reported if the other network has its default route', () => {
-    expect(isReported(own('shop_default'))).toBe(true);
-    expect(isReported(own('web_default', { ipv6: true }))).toBe(true);
-    expect(isReported(own('web_default'), { GwPriority: -1 })).toBe(true);
-  });
-
-  test('is not reported if the shared network has it, or if it is stopped', () => {
-    expect(isReported(own('web_default'))).toBe(false);
-    expect(isReported(own('shop_default', { internal: true }))).toBe(false);
-    expect(isReported(own('shop_default'), { GwPriority: 1 })).toBe(false);
-    expect(isReported(own('shop_default'), {}, 'exited')).toBe(false);
   });
 });
 
