@@ -42,7 +42,11 @@ async function teardownNode(
   // Without a saved copy of subnet.env, no agent has written that file, so it is still flannel's. Delete the stored
   // options, or `teardown` would remove the file.
   if (!existsSync(files.subnetFileCopy)) await rm(files.options, { force: true });
-  const { removed, stays } = await teardown({ ...options, dataDir, purge: false }, system, nodeId);
+  const { removed, stays } = await teardown(
+    { ...options, dataDir, purge: false, hasLeft: options.purge },
+    system,
+    nodeId,
+  );
   const hadChains = hasFlannelChains && (await removeFlannelRules(system.exec, system.firewallRules));
   return { removed: hadChains ? [...removed, "flannel's chains"] : removed, stays };
 }

@@ -21,6 +21,7 @@ export const REPAIRS = {
   'unmanage-docker0':
     'adds a file that keeps NetworkManager from managing docker0, and has it read that file',
   'device-mac': 'installs the link file for udev if udev set the MAC, and asks the agent to restore it',
+  'saved-ruleset': "takes tsflannel's rules out of the file, and keeps the original",
 } as const;
 export type Repair = keyof typeof REPAIRS;
 

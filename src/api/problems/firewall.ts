@@ -2,7 +2,7 @@
 
 import { shortList } from '../../lib/errors.ts';
 import { cidrBase, hostCidr, toCidr } from '../../lib/net/cidr.ts';
-import { define, list } from './definition.ts';
+import { define, defineForRaft, list } from './definition.ts';
 import { DIRECT_ROUTING_OPTION, DIRECT_ROUTING_RISK } from './docker-nftables.ts';
 import {
   type FirewalldSteps,
@@ -166,6 +166,22 @@ export const FIREWALL_PROBLEMS = {
       hasNftCrashed
         ? 'A newer nft has probably created sets there. Upgrade the package nftables to 1.1.2 or later, and restart the agent. Until then, check those rules with the nft that wrote them.'
         : 'If containers are unreachable, look for rules that drop forwarded packets in "nft list ruleset".',
+  }),
+  'saved-ruleset-unloadable': defineForRaft({
+    title: 'Saved firewall ruleset does not load',
+    severity: 'warning',
+    check: 'D04',
+    repair: 'saved-ruleset',
+    examples: [
+      { path: '/etc/nftables.conf', isRepairable: true as boolean },
+      { path: '/etc/nftables.conf', isRepairable: false },
+    ],
+    text: ({ path }) =>
+      `${path} does not load because of tsflannel's rules in it, so the next boot would load none of its other rules either.`,
+    fix: ({ isRepairable }) =>
+      isRepairable
+        ? 'Run "tsflannel doctor --fix", which takes those rules out and keeps a backup.'
+        : 'Delete the tables tsflannel*, the chains TSFLANNEL-* and the jumps to them from the file.',
   }),
   'allowed-source-blocked': define<BlockedSource>({
     title: 'Firewall drops an allowed source',

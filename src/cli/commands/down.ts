@@ -3,7 +3,7 @@
  * lease back and leaves the cluster, while `down` needs neither an agent nor a cluster.
  */
 import { join } from 'node:path';
-import type { TeardownResult } from '../../agent/control/local-api.ts';
+import type { TeardownOptions, TeardownResult } from '../../agent/control/local-api.ts';
 import type { Left } from '../../api/answers.ts';
 import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import { isKubernetesNode } from '../../cluster/state/leases/node-record.ts';
@@ -84,7 +84,7 @@ export const leave: CommandSpec = {
     const effects = await readTeardownEffects(context, 'leave', cutOff);
     const left = await requestLeave(context, effects);
     await stopAgent(context, { disable: true });
-    const { removed, stays } = await tearDown(context, { purge: false });
+    const { removed, stays } = await tearDown(context, { purge: false, hasLeft: true });
     const text = `${left.node.name} has left${left.subnet === null ? '' : ` and released ${left.subnet}`}`;
     context.output.report({
       document: { ...left, removed, stays, cutOff, changed: true, ...(effects.length > 0 && { effects }) },
@@ -108,9 +108,12 @@ async function requestLeave(context: Context, effects: readonly string[]): Promi
 
 const UNIT_FILES = '/etc/systemd/system/';
 
-async function tearDown(context: Context, { purge }: { readonly purge: boolean }): Promise<TeardownResult> {
+async function tearDown(
+  context: Context,
+  options: Pick<TeardownOptions, 'purge' | 'hasLeft'>,
+): Promise<TeardownResult> {
   const { directories, deps, services } = context;
-  const result = await deps.teardown({ ...directories, purge, log: await context.log('warn') });
+  const result = await deps.teardown({ ...directories, ...options, log: await context.log('warn') });
   const isPaused = hasRestartPause() && (await isService(services, directories));
   if (isPaused) await writeRestartPause(false);
   if (isPaused || result.removed.some((what) => what.startsWith(UNIT_FILES))) await services.reload();

@@ -41,7 +41,7 @@ export function planText({ departure, dataDir, docker, installation }: Plan): st
   const steps = [
     ...DEPARTURES[departure],
     ...(names.length > 0 ? [`remove the ${networks}`] : []),
-    "remove tsflannel's routes, devices and firewall rules",
+    "remove tsflannel's routes, devices and firewall rules, also from saved rulesets",
     `delete this host's keys and data in ${dataDir}`,
     installation.kind === 'debian' ? 'disable the service' : 'remove the service',
     ...(installation.kind === 'archive' ? [`remove the program from ${installation.prefix}`] : []),

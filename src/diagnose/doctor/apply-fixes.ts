@@ -1,7 +1,7 @@
 /**
- * Carries out planned fixes one after the other, and says of each what it did, or why it did nothing. It never
- * overwrites an existing file and never restarts another program. Before it changes rp_filter it records the old
- * value, as the agent does, so that `down` can restore it.
+ * Carries out planned fixes one after the other, and says of each what it did, or why it did nothing. It
+ * replaces no foreign file without a backup, and never restarts another program. Before it changes rp_filter it records
+ * the old value, as the agent does, so that `down` can restore it.
  */
 
 import { existsSync } from 'node:fs';
@@ -13,6 +13,8 @@ import { isSystemError, TsflannelError } from '../../lib/errors.ts';
 import { writeFileAtomic } from '../../lib/files/atomic-file.ts';
 import { assumedUplinks, uplinksOf } from '../../lib/net/uplinks.ts';
 import { packagePath } from '../../lib/program/package-path.ts';
+import { exec } from '../../linux/firewall/exec.ts';
+import { repairSavedRulesets } from '../../linux/firewall/saved-rulesets.ts';
 import { BOOT_ID, procSysctls, settingChanges } from '../../linux/proc/sysctl.ts';
 import { type Update, updateNetworkManager } from '../../runtime/startup/network-manager.ts';
 import { writeSubnetFile } from '../../runtime/startup/subnet-file.ts';
@@ -70,6 +72,11 @@ async function apply(record: HostRecord, fix: Fix, options: FixOptions): Promise
       return await unmanage('devices', options.root);
     case 'subnet-file':
       return await rewriteSubnetFile(record);
+    case 'saved-ruleset':
+      return (
+        (await repairSavedRulesets({ root: options.root, exec })).notes.join(' ') ||
+        'Not done: the file has changed.'
+      );
     case 'forwarding':
       // The old values are not saved for `down`, because 2.0.0 rejects a found.json with these keys.
       for (const key of fix.keys) await procSysctls.write(key, '1');

@@ -6,7 +6,7 @@
  * The problems that `status` reports appear in `doctor` in the same words, each under the check that its entry in the catalogue names.
  */
 
-import { entryOf, fixNeedsAgent, inTermsOf } from '../../api/problems/catalogue.ts';
+import { entryOf, fixNeedsAgent, inTermsOf, problem } from '../../api/problems/catalogue.ts';
 import { CLOSED_PORT_PROBLEMS } from '../../api/problems/closed-ports.ts';
 import type { CheckCode } from '../../api/problems/definition.ts';
 import { DOCKER_PROBLEMS } from '../../api/problems/docker.ts';
@@ -121,7 +121,7 @@ export const CHECKS: readonly Check[] = [
     code: 'D04',
     title: 'firewall',
     looksAt:
-      "whether tsflannel's firewall rules exist and precede Docker's, and whether other rules drop its packets",
+      "whether tsflannel's firewall rules exist and precede Docker's, whether other rules drop its packets, and whether a saved ruleset still loads with tsflannel's",
     evaluate: evaluateFirewall,
     notes: (record) => [
       ...toolNotes(record),
@@ -316,7 +316,7 @@ function stateOf(findings: readonly Problem[]): CheckResult['state'] {
 
 /**
  * The problems of `status`. Those of the host's settings and of Docker are found again with the agent's own functions,
- * because the record is newer than the agent's last check, and there may be no agent.
+ * because the record is newer than the agent's last check, and there may be no agent. Only `doctor` reads saved rulesets.
  */
 function statusProblems(record: HostRecord): readonly Problem[] {
   const [settings, docker] = [settingProblems(record), dockerProblems(record)];
@@ -331,7 +331,8 @@ function statusProblems(record: HostRecord): readonly Problem[] {
   const added = (docker ?? []).filter((found) => !kept.some(({ code }) => code === found.code));
   // Prefer the agent's version of the same finding. Its advice is better, because it knows other hosts' containers.
   const advised = added.map((found) => reported.find(({ text }) => text === found.text) ?? found);
-  return [...kept, ...(settings ?? []), ...advised];
+  const saved = (record.unloadableRulesets ?? []).map((file) => problem('saved-ruleset-unloadable', file));
+  return [...kept, ...(settings ?? []), ...advised, ...saved];
 }
 
 /** The problems of this host's settings; null if the record does not suffice to tell. */

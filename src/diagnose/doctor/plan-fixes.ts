@@ -1,6 +1,7 @@
 /**
  * Plans the repairs of `doctor --fix`. It may change what tsflannel owns and the sysctls that it needs, and add a
- * tsflannel file to the configuration of another program. All other findings are left to the user. Pure.
+ * tsflannel file to the configuration of another program. tsflannel's rules in a saved ruleset count as its own. All other
+ * findings are left to the user. Pure.
  */
 
 import { entryOf } from '../../api/problems/catalogue.ts';
@@ -34,6 +35,8 @@ export type Fix =
   | { readonly kind: 'unmanage-docker0' }
   /** Keeps NetworkManager from managing tsflannel's own devices. */
   | { readonly kind: 'unmanage-devices' }
+  /** Takes tsflannel's rules out of the saved rulesets that do not load with them. */
+  | { readonly kind: 'saved-ruleset' }
   | ({ readonly kind: 'drop-in' } & DropIn);
 
 export interface PlannedFix {
@@ -74,6 +77,8 @@ function fixesOf(code: string, record: HostRecord): readonly Fix[] {
       return [{ kind: 'unmanage-devices' }];
     case 'unmanage-docker0':
       return [{ kind: 'unmanage-docker0' }];
+    case 'saved-ruleset':
+      return [{ kind: 'saved-ruleset' }];
     case 'device-mac':
       return [...(hasUdevChosenMac(record) ? [UDEV] : []), ...(runs ? [{ kind: 'resync' } as const] : [])];
     case undefined:

@@ -17,7 +17,9 @@ import { readInitPeers } from '../../config/setup-record.ts';
 import { deadline } from '../../lib/async/deadline.ts';
 import { orThrow } from '../../lib/errors.ts';
 import { programVersion } from '../../lib/program/version.ts';
+import { exec } from '../../linux/firewall/exec.ts';
 import { HOST_RULES } from '../../linux/firewall/read/rules-reader.ts';
+import { findUnloadableRulesets } from '../../linux/firewall/saved-rulesets.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
 import { isKernelLocked } from '../../linux/netlink/firewall/kernel-lock.ts';
 import { NetlinkKernel } from '../../linux/netlink/routing/kernel.ts';
@@ -113,6 +115,7 @@ async function readInDirectories(given: ReadOptions): Promise<HostRecord> {
   const isDockerMissed = node === null && (isUnknown(engine) || engine.value === null);
   const socketProblems = isDockerMissed ? await otherSocketProblems(engineSocket(environment)) : [];
   const dockerStart = [...startProblems, ...socketProblems];
+  const unloadableRulesets = await findUnloadableRulesets({ root: '/', exec });
   return {
     takenAt: new Date().toISOString(),
     version: programVersion(),
@@ -129,6 +132,7 @@ async function readInDirectories(given: ReadOptions): Promise<HostRecord> {
     ...(engineSocket(environment).isSnap && { isSnap: true }),
     ...(bip !== null && { bip }),
     ...(dockerStart.length > 0 && { dockerStart }),
+    ...(unloadableRulesets.length > 0 && { unloadableRulesets }),
     ...kernel,
     options,
     subnetFile: await readSubnetFileRecord(agentOptions.subnetFile, dataDir, snapshot),

@@ -17,6 +17,8 @@ export interface AtomicWriteOptions {
   readonly parentMode?: number;
   /** The owner of the file; by default this process's user. */
   readonly owner?: { readonly uid: number; readonly gid: number };
+  /** Called with the descriptor of the complete file, before it gets its name. */
+  readonly prepare?: (fd: number) => void;
 }
 
 /**
@@ -82,13 +84,14 @@ export function finalName(name: string): string {
 async function writeSynced(
   path: string,
   data: string | Uint8Array,
-  { mode, owner }: AtomicWriteOptions,
+  { mode, owner, prepare }: AtomicWriteOptions,
 ): Promise<void> {
   // The file has mode 0600 until it is complete. The flag `wx` fails if somebody has placed a symlink at the path.
   await using file = await open(path, 'wx', 0o600);
   await file.writeFile(data);
   if (owner !== undefined) await file.chown(owner.uid, owner.gid);
   await file.chmod(mode);
+  prepare?.(file.fd);
   await file.sync();
 }
 

@@ -1,90 +1,116 @@
 /**
- * Finds saved firewall rulesets that include tsflannel's rules. At each boot, such a file restores outdated rules,
- * which accept former members. The files are only read.
+ * Names the saved firewall rulesets that include tsflannel's rules, and takes those rules out. At each boot, such a file
+ * restores outdated rules, which accept former members and drop DNS queries. If the host's nft cannot load one of those
+ * rules, it loads none of the administrator's either.
  */
-import { readFile, realpath, stat } from 'node:fs/promises';
-import { basename, dirname, join, resolve } from 'node:path';
-import { HostFiles } from '../foreign-files.ts';
-import { includedFiles, savedRulesetNote, tooLargeNote } from './saved-ruleset-text.ts';
+import { relative, resolve } from 'node:path';
+import { HostError, isSystemError, systemReason } from '../../lib/errors.ts';
+import { replaceForeignFile } from '../replace-foreign-file.ts';
+import type { Exec } from './exec.ts';
+import { BootCheck } from './saved-ruleset-check.ts';
+import { FILE_MIB_MAX, readSavedFiles, type SavedFile, type SavedFiles } from './saved-ruleset-files.ts';
 
-/** Where distributions and common guides keep the rules. A `*` may stand in the last part of a path. */
-const USUAL_FILES = [
-  '/etc/ip*tables*',
-  '/etc/iptables/*',
-  '/etc/network/ip*tables*',
-  '/etc/sysconfig/ip*tables',
-  '/etc/systemd/scripts/ip*save',
-  '/var/lib/iptables/*',
-  '/var/lib/ip6tables/*',
-  '/etc/firewall*',
-  '/etc/nftables*',
-  '/etc/nftables/*',
-  '/etc/nftables/rules/*',
-  '/etc/nftables.d/*',
-  '/etc/sysconfig/nftables.conf',
-  '/var/lib/nftables/*',
-];
-/**
- * Matches the names of backups, which are skipped: none is loaded at boot, and the suggested command would overwrite
- * the backup.
- */
-const BACKUP = /(~|\.(bak(\.\w{6})?|backup|old|orig|dpkg-\w+|rpm\w+))$/;
-/** The size limit of a searched file. It is high, because files with blocklists are large. */
-const FILE_MIB_MAX = 64;
-const FILES_MAX = 1_024;
+export interface RulesetHost {
+  /** The folder that has the host's /etc. */
+  readonly root: string;
+  readonly exec: Exec;
+}
 
-/** A note for each file with tsflannel's rules, with the command that saves it again. */
+export interface Cleaning {
+  /** The paths of the files that were changed. */
+  readonly cleaned: readonly string[];
+  /** For each file with tsflannel's rules, what was done, or else what the user has to do. */
+  readonly notes: readonly string[];
+}
+
+/** A file that keeps its ruleset from loading. */
+export interface UnloadableFile {
+  readonly path: string;
+  /** Whether `repairSavedRulesets` can tell tsflannel's rules from the others. */
+  readonly isRepairable: boolean;
+}
+
+const PLAIN_PATH = /^[\w./@+-]+$/;
+const BY_HAND = 'Delete the tables tsflannel*, the chains TSFLANNEL-* and the jumps to them from the file.';
+
+/** A note for each file with tsflannel's rules. Changes nothing. */
 export async function savedRulesetNotes(root = '/'): Promise<readonly string[]> {
+  const saved = await readSavedFiles(root);
+  return [...withOwnRules(saved).map(({ path }) => `${contains(path)} ${BY_HAND}`), ...limitNotes(saved)];
+}
+
+/** Takes tsflannel's rules out of every file where that is certain to do no harm. */
+export async function cleanSavedRulesets({ root, exec }: RulesetHost): Promise<Cleaning> {
+  const saved = await readSavedFiles(root);
+  const { cleaned, notes } = await clean(root, new BootCheck(exec, saved.files), withOwnRules(saved));
+  return { cleaned, notes: [...notes, ...limitNotes(saved)] };
+}
+
+/** The files whose ruleset does not load because of tsflannel's rules. Changes nothing. */
+export async function findUnloadableRulesets({
+  root,
+  exec,
+}: RulesetHost): Promise<readonly UnloadableFile[]> {
+  const culprits = await new BootCheck(exec, (await readSavedFiles(root)).files).culprits();
+  return [...culprits].map(({ path, own }) => ({ path: shown(path), isRepairable: own?.isExact === true }));
+}
+
+/** Like `cleanSavedRulesets`, for the files of `findUnloadableRulesets` only. */
+export async function repairSavedRulesets({ root, exec }: RulesetHost): Promise<Cleaning> {
+  const check = new BootCheck(exec, (await readSavedFiles(root)).files);
+  return await clean(root, check, [...(await check.culprits())]);
+}
+
+async function clean(root: string, check: BootCheck, files: readonly SavedFile[]): Promise<Cleaning> {
+  const cleanable = await check.cleanable(new Set(files.filter(({ own }) => own?.isExact)));
+  const cleaned: string[] = [];
   const notes: string[] = [];
-  const seen = new Set<string>();
-  // Grows by the files that nftables files include.
-  const patterns = new Set(USUAL_FILES);
-
-  for (const pattern of patterns)
-    for (const path of await expand(root, pattern)) {
-      const file = await regularFile(join(root, path));
-      if (file === null || seen.has(file.realPath)) continue;
-      if (seen.size === FILES_MAX)
-        return [...notes, `Only ${FILES_MAX} saved rulesets were searched for tsflannel's firewall rules.`];
-      seen.add(file.realPath);
-
-      if (file.bytes > FILE_MIB_MAX << 20) {
-        notes.push(tooLargeNote(path, FILE_MIB_MAX));
-        continue;
+  for (const file of files) {
+    const { path, realPath, text, own } = file;
+    const keep = (reason: string): void =>
+      void notes.push(`${contains(path)} It was not changed, because ${reason}. ${BY_HAND}`);
+    if (!own?.isExact) keep('those rules were edited, or others refer to them');
+    else if (!cleanable.has(file)) keep('the remaining rules could not be shown to load');
+    else
+      try {
+        const backup = await replaceForeignFile(realPath, latin1(text), latin1(own.rest));
+        const backupPath = shown(resolve('/', relative(root, backup)));
+        cleaned.push(shown(path));
+        notes.push(
+          `Removed tsflannel's firewall rules from ${shown(path)}, and kept the original as ${backupPath}.`,
+        );
+      } catch (error) {
+        if (!(error instanceof HostError || isSystemError(error))) throw error;
+        keep(error instanceof HostError ? error.message : `it cannot be replaced: ${systemReason(error)}`);
       }
-      const text = (await readFile(file.realPath, 'utf8').catch(() => '')).trimStart();
-      const note = savedRulesetNote(path, text);
-      if (note !== null) notes.push(note);
-
-      // Depending on its version, nft looks for a relative path beside the file, or in /etc.
-      for (const included of includedFiles(text).slice(0, FILES_MAX))
-        patterns.add(resolve(dirname(path), included)).add(resolve('/etc', included));
-    }
-  return notes;
-}
-
-async function expand(root: string, pattern: string): Promise<readonly string[]> {
-  if (!pattern.includes('*')) return [pattern];
-
-  const literals = basename(pattern).split(/\*+/);
-  const wanted = new RegExp(`^${literals.map((part) => part.replace(/\W/g, '\\$&')).join('.*')}$`, 's');
-  const names = await new HostFiles(root).names(dirname(pattern));
-  return names
-    .filter((name) => wanted.test(name) && !name.startsWith('.') && !BACKUP.test(name))
-    .map((name) => join(dirname(pattern), name));
-}
-
-/**
- * The real path and size of a regular file. Null for anything else, such as a pipe, whose reader would wait
- * forever.
- */
-async function regularFile(
-  path: string,
-): Promise<{ readonly realPath: string; readonly bytes: number } | null> {
-  try {
-    const stats = await stat(path);
-    return stats.isFile() ? { realPath: await realpath(path), bytes: stats.size } : null;
-  } catch {
-    return null;
   }
+  return { cleaned, notes };
+}
+
+function withOwnRules({ files }: SavedFiles): readonly SavedFile[] {
+  return files.filter(({ own }) => own !== null);
+}
+
+function latin1(text: string): Buffer {
+  return Buffer.from(text, 'latin1');
+}
+
+function contains(path: string): string {
+  return `${shown(path)} contains tsflannel's firewall rules, which return whenever it is loaded, as at boot.`;
+}
+
+function limitNotes({ files, tooLarge, isCutShort }: SavedFiles): readonly string[] {
+  return [
+    ...tooLarge.map(
+      (path) =>
+        `${shown(path)} is larger than ${FILE_MIB_MAX} MiB, so it was not searched for tsflannel's firewall rules. Delete any that it contains.`,
+    ),
+    ...(isCutShort
+      ? [`Only ${files.length} saved rulesets were searched for tsflannel's firewall rules.`]
+      : []),
+  ];
+}
+
+function shown(path: string): string {
+  return PLAIN_PATH.test(path) ? path : JSON.stringify(path);
 }

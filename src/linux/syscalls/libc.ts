@@ -111,6 +111,24 @@ export const interfaceIndex: (name: string) => number = libc.func(
 /** Creates a pipe, and stores its read end and its write end in `fds`. */
 export const pipe2: (fds: Int32Array, flags: number) => number = libc.func('int pipe2(void *fds, int flags)');
 export const flock: (fd: number, operation: number) => number = libc.func('int flock(int fd, int operation)');
+export const flistxattr: (fd: number, names: Uint8Array, length: number) => number = libc.func(
+  'long flistxattr(int fd, _Out_ uint8_t *names, size_t length)',
+);
+export const fgetxattr: (fd: number, name: string, value: Uint8Array, length: number) => number = libc.func(
+  'long fgetxattr(int fd, const char *name, _Out_ uint8_t *value, size_t length)',
+);
+export const fsetxattr: (
+  fd: number,
+  name: string,
+  value: Uint8Array,
+  length: number,
+  flags: number,
+) => number = libc.func(
+  'int fsetxattr(int fd, const char *name, const uint8_t *value, size_t length, int flags)',
+);
+export const fremovexattr: (fd: number, name: string) => number = libc.func(
+  'int fremovexattr(int fd, const char *name)',
+);
 export const close: (fd: number) => number = libc.func('int close(int fd)');
 
 export interface Malloc {

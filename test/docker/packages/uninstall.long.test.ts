@@ -273,7 +273,7 @@ describe('tsflannel uninstall', { timeout: 600_000 }, () => {
     await sh(prefix, 'tsflannel status --wait healthy');
   });
 
-  test("npm: leaves the cluster, keeps edited files, and names docker0, a saved ruleset and npm's command", async () => {
+  test("npm: leaves the cluster, keeps edited files, cleans a saved ruleset, and names docker0 and npm's command", async () => {
     const edited = ['/etc/default/tsflannel', `${DROP_INS}/tsflannel.conf`];
     await sh(npm, `echo '# mine' | tee -a ${edited.join(' ')}; iptables-save >/etc/iptables.rules`);
     const report = await uninstall(npm);
@@ -281,14 +281,14 @@ describe('tsflannel uninstall', { timeout: 600_000 }, () => {
     await becomes('the members', async () => (await members()).includes('npm'), false);
     expect(JSON.parse(await sh(npm, 'tsflannel uninstall --yes --json'))).toMatchObject({ changed: false });
 
-    const [saveAgain] = /^ +cp -p .*$/m.exec(report) ?? expect.unreachable(report);
-    await sh(
-      npm,
-      `${commandIn(report, 'npm uninstall')}; ${saveAgain}; ! grep -i tsflannel /etc/iptables.rules`,
-    );
+    expect(report).toContain("Removed tsflannel's firewall rules from /etc/iptables.rules");
+    await sh(npm, `${commandIn(report, 'npm uninstall')}; ! grep -i tsflannel /etc/iptables.rules`);
     await sh(npm, RESTART_DOCKER);
     for (const path of edited) expect(report).toContain(`Kept ${path}`);
-    await sh(npm, `rm /etc/iptables.rules* ${edited.join(' ')} /run/tsflannel-docker.env`);
+    await sh(
+      npm,
+      `rm /etc/iptables.rules /etc/.iptables.rules.bak.* ${edited.join(' ')} /run/tsflannel-docker.env`,
+    );
     await moveDocker0(npm, report);
     expect(await changesOn(npm)).toEqual([]);
   });

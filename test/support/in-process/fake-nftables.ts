@@ -96,6 +96,8 @@ export class FakeNftables implements RuleChanges {
 
   /** Runs `nft` with these words. */
   run(argv: readonly string[], input = ''): ExecResult {
+    // Only a real nft can judge a saved ruleset.
+    if (argv.includes('--check')) return done('');
     const command = argv.filter((word) => !word.startsWith('--')).join(' ');
     if (command === 'nft -f -') return this.#transact(input);
     const keys = [...this.#tables.keys()];

@@ -22,6 +22,7 @@
  */
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
+import { readSavedFiles } from '../../../src/linux/firewall/saved-ruleset-files.ts';
 import { run } from '../command.ts';
 import { type DebianRelease, writeTools } from './firewall-tools.ts';
 import { abandonDirectory, openDirectory, recordNamespace, removeDirectory, sweep } from './leftovers.ts';
@@ -138,6 +139,12 @@ export class Lab implements AsyncDisposable {
   static async #create({ isPlain }: { readonly isPlain: boolean }): Promise<Lab> {
     if (process.getuid?.() !== 0)
       throw new Error('the lab makes network namespaces and needs root; run it as root');
+    // The lab's hosts share this machine's /etc, from whose saved rulesets `leave` would take tsflannel's rules.
+    const saved = (await readSavedFiles('/')).files.find(({ own }) => own !== null);
+    if (saved !== undefined)
+      throw new Error(
+        `the lab would edit ${saved.path}, which has tsflannel's rules; run it on another machine`,
+      );
     sweep();
     const lab = new Lab(`tsf${process.pid.toString(36)}-${(labs++).toString(36)}`, openDirectory(), isPlain);
     try {

@@ -91,7 +91,6 @@ function normal(frame: string): string {
     .replace(/ & 255\.255\.255\.0 == ([\d.]+)/g, ' $1/24')
     .replace(/ & 255\.255\.255\.0 != ([\d.]+)/g, ' != $1/24')
     .replaceAll(`${IPV4_TCP} tcp `, 'tcp ')
-    .replace(/ check (missing|exists)/g, ' oif $1')
     .replace(/\s+/g, ' ')
     .trim();
 }

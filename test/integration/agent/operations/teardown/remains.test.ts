@@ -84,7 +84,15 @@ test.each<[string, Partial<FirewallRemains>, string, string]>([
 test('a saved ruleset is named, also when the kernel has no rules left', async () => {
   const host = await hostWith(OTHER_SOCKET);
   host.system.writeFile('/etc/iptables/rules.v4', '*raw\n:TSFLANNEL-RAW - [0:0]\nCOMMIT\n');
-  expect(await down(host)).toEqual(saying('>/etc/iptables/rules.v4'));
+  expect(await down(host)).toEqual(saying('/etc/iptables/rules.v4 contains'));
+});
+
+test('--purge leaves a saved ruleset alone while an agent with another data directory runs', async () => {
+  const { dataDir, runDir, system } = await hostWith(OTHER_SOCKET);
+  system.writeFile('/etc/nftables.conf', 'table ip tsflannel {\n}\n');
+  system.lockKernel();
+  const { stays } = await teardown({ dataDir, runDir, purge: true, log }, system);
+  expect(stays).toEqual(saying('another data directory', '/etc/nftables.conf contains'));
 });
 
 describe.each([

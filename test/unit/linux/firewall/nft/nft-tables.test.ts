@@ -85,15 +85,15 @@ describe('a new agent that finds a table in which nft counts and reorders the el
   });
 });
 
-test.each([
-  ['fib saddr . iif oif missing drop', 'fib saddr . iif check missing drop'],
-  ['tcp flags syn / syn,rst accept', 'tcp flags & (syn | rst) == syn accept'],
-])('a new agent leaves "%s" alone where a newer nft prints "%s"', async (ours, printed) => {
-  const withRule = (rule: string) => `table ip tsflannel {\n\tchain tsf-a {\n\t\t${rule}\n\t}\n}\n`;
-  const host = new FakeHost();
-  host.nft = withRule(printed);
-  expect(await new NftTables(host.exec, null).claim(TABLE, ['ip']).set([tableOf(ours)])).toBe('unchanged');
-});
+test.each([['tcp flags syn / syn,rst accept', 'tcp flags & (syn | rst) == syn accept']])(
+  'a new agent leaves "%s" alone where a newer nft prints "%s"',
+  async (ours, printed) => {
+    const withRule = (rule: string) => `table ip tsflannel {\n\tchain tsf-a {\n\t\t${rule}\n\t}\n}\n`;
+    const host = new FakeHost();
+    host.nft = withRule(printed);
+    expect(await new NftTables(host.exec, null).claim(TABLE, ['ip']).set([tableOf(ours)])).toBe('unchanged');
+  },
+);
 
 describe('a table that nft refuses', () => {
   const FALLBACK = tableOf('drop');
