@@ -206,10 +206,9 @@ describe.each([THIS_BUILD, OLDEST_SUPPORTED])('hosts that begin with %s', { time
     );
     await runServer(root, web);
 
-    const outputs = [left, await type(root, 'tsflannel down --purge --yes'), await uninstall(root)];
-    for (const output of outputs) expect(output).toContain(`${rules.file} contains tsflannel's`);
-    const [saveAgain = ''] = new RegExp(`^.* >${rules.file}$`, 'm').exec(outputs.join('\n')) ?? [];
-    await root.shell(saveAgain);
+    expect(left).toContain(`Removed tsflannel's firewall rules from ${rules.file}`);
+    for (const output of [await type(root, 'tsflannel down --purge --yes'), await uninstall(root)])
+      expect(output).not.toContain(rules.file);
     expect(await root.shell(`cat ${rules.file}`)).not.toMatch(/tsflannel/i);
   }
 

@@ -231,7 +231,7 @@ describe.concurrent('the Debian package', () => {
       echo '<zone><service name="tsflannel"/></zone>' >/etc/firewalld/zones/public.xml
       nft list ruleset >/etc/nftables.conf
       cat >${DROP_IN} <<'END'\n${SHIPPED_DROP_IN}END`);
-    expect(await root.run(['dpkg', '--remove', 'tsflannel'])).toContain('>/etc/nftables.conf');
+    expect(await root.run(['dpkg', '--remove', 'tsflannel'])).toContain('/etc/nftables.conf contains');
     expect(await docker()).toEqual([`--bip=${lease?.subnet?.replace('.0/', '.1/')}`]);
     // firewalld drops its whole configuration if a zone names a missing service, so the file must stay.
     await root.run(['ls', firewalldService]);
