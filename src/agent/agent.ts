@@ -17,6 +17,7 @@ import { nodeRef } from './cluster/local-state.ts';
 import { serveControl } from './control/server.ts';
 import type { RunningExtras } from './extras/agent-parts.ts';
 import { ExtraRunner } from './extras/extra-runner.ts';
+import { ClearTextConsent } from './membership/clear-text-consent.ts';
 import { dataFiles } from './membership/data-directory.ts';
 import type { HostResources } from './membership/host-resources.ts';
 import { loadKeys } from './membership/own-lease.ts';
@@ -41,6 +42,7 @@ export class Agent implements RunningAgent {
   readonly stopped: Promise<ExitCode> = this.#stop.promise;
   readonly network: HostNetwork;
   readonly cluster: ClusterMember;
+  readonly clearTextConsent: ClearTextConsent;
   readonly extras: RunningExtras;
   readonly outages: Outages = new Outages(this);
   readonly log: ProcessLog;
@@ -104,6 +106,7 @@ export class Agent implements RunningAgent {
     const { notify, running } = this.#runner;
     const onLeases = (): void => notify((hooks) => hooks.onLeases?.());
     this.extras = running;
+    this.clearTextConsent = new ClearTextConsent(dataDir, member.membership.clusterId);
 
     const appliedCni = new AppliedCni(resources.system.root, resources.start);
     this.network = new HostNetwork(resources, {

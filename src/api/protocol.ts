@@ -98,7 +98,13 @@ export const METHODS = {
    * `expectedRevision` it fails if the configuration has changed since that revision.
    */
   configSet: {
-    params: looseObject({ config: anyObject, yes: boolean, expectedRevision: optional(number) }),
+    params: looseObject({
+      config: anyObject,
+      yes: boolean,
+      expectedRevision: optional(number),
+      /** Set if the user has typed `AllowUnencrypted=true`, which `config` does not show if it was true before. */
+      allowsClearText: optional(boolean),
+    }),
     answer: answers.changedConfig,
   },
   configRollback: { params: looseObject({ revision: number, yes: boolean }), answer: answers.changedConfig },

@@ -4,7 +4,10 @@ import { unwrapConfigMap } from './config-map.ts';
 import { FlannelFields, parseJsonText } from './flannel-json.ts';
 import type { NetworkConfig, NetworkOptions } from './network-config.ts';
 
-/** `encryption`: the user has named the encryption, or allowed clear text. `backend`: the user has named only a backend. */
+/**
+ * `encryption`: the user has named the encryption, or allowed clear text. `backend`: the user has named only a backend,
+ * which leaves the encryption to tsflannel, but is recorded in setup.json.
+ */
 export type TransportChoice = 'encryption' | 'backend';
 
 /**

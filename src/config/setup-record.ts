@@ -1,7 +1,7 @@
 /**
  * setup.json: how `init` or `join` was called on this host. `--if-needed` compares a repeated command with it, printed
- * join commands take `--docker` from it, and the firewall check takes `--peers` from it. The agent does not depend on
- * the file, and a host that an earlier release set up has none.
+ * join commands take `--docker` from it, the firewall check takes `--peers` from it, and it tells whether clear text was
+ * chosen. The agent does not depend on the file, and a host that an earlier release set up has none.
  */
 
 import { join } from 'node:path';
@@ -44,6 +44,11 @@ const setupRecord = looseObject({
   clusterId: string,
   request: setupRequest,
   docker: boolean,
+  /**
+   * Set if `AllowUnencrypted` can only be the user's choice. 2.0.0 left it out, and its `init` set that key for a
+   * `transport` of `backend` too.
+   */
+  isChoiceExplicit: optional(boolean),
 });
 export type SetupRecord = Parsed<typeof setupRecord>;
 
@@ -76,6 +81,15 @@ export async function recordSetup(dataDir: string, setup: Omit<SetupRecord, 'for
   const before = await readSetupRecord(dataDir);
   const kept = before?.clusterId === setup.clusterId ? before : null;
   if (kept !== null && (kept.docker || !setup.docker)) return;
-  const request = kept?.request ?? setup.request;
-  await setupFile(dataDir).write({ formatVersion: FORMAT_VERSION, ...setup, request });
+  await setupFile(dataDir).write(
+    kept === null
+      ? { formatVersion: FORMAT_VERSION, ...setup, isChoiceExplicit: true }
+      : { ...kept, docker: true },
+  );
+}
+
+/** Records that the user has confirmed `AllowUnencrypted`. Rejects with the system's error. */
+export async function recordExplicitChoice(dataDir: string): Promise<void> {
+  const record = await readSetupRecord(dataDir);
+  if (record !== null) await setupFile(dataDir).write({ ...record, isChoiceExplicit: true });
 }

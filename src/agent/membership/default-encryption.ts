@@ -28,9 +28,10 @@ export function unprotectedUplink({ watcher, options }: HostResources): Uplink |
 }
 
 /**
- * The configuration of a new cluster: encrypted if this host or a peer has a public address and the user has made no
- * choice. A choice of clear text is recorded, so that hosts with public addresses may join. Throws TsflannelError
- * (exit 7) if this host cannot have WireGuard.
+ * The configuration of a new cluster: encrypted if this host or a peer has a public address and the user has not named
+ * the encryption. A backend is no such choice, because every flannel configuration has one. A choice of clear text is
+ * recorded, so that hosts with public addresses may join. Throws TsflannelError (exit 7) if this host cannot have
+ * WireGuard.
  */
 export async function withDefaultEncryption(
   resources: HostResources,
@@ -39,8 +40,7 @@ export async function withDefaultEncryption(
   // In a takeover, `AllowUnencrypted` would also permit the end of flannel's encryption.
   const isTakeover = resources.options.adoptFlannel || flannelHosts.length > 0;
   if (isTakeover || network.Encryption !== undefined || network.Backend.Type === 'alloc') return network;
-  const allowed = { ...network, AllowUnencrypted: true as const };
-  if (transportChoice === 'encryption') return allowed;
+  if (transportChoice === 'encryption') return { ...network, AllowUnencrypted: true };
 
   const uplink = unprotectedUplink(resources);
   if (uplink === null) return network;
@@ -48,8 +48,6 @@ export async function withDefaultEncryption(
   const others = peers.map(({ ip }) => inFamiliesOf(network, endAt(ip)));
   const address = [own, ...others].map((other) => publicAddressBetween(own, other)).find((ip) => ip !== null);
   if (address === undefined) return network;
-  // Any other backend than the default shows the choice by itself, and `status` keeps warning.
-  if (transportChoice === 'backend') return network.Backend.Type === 'host-gw' ? allowed : network;
 
   const { obstacle, ...use } = await checkWireguard(resources.system, resources.kernel, WIREGUARD_PORT);
   if (obstacle !== null) throw new TsflannelError(cannotEncrypt(address, obstacle, use));

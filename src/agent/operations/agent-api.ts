@@ -15,7 +15,7 @@ import type { ClusterMember } from '../cluster/cluster-member.ts';
 import { localState } from '../cluster/local-state.ts';
 import { reportsOf } from '../extras/agent-parts.ts';
 import { listServices } from '../extras/service-list.ts';
-import { configHistory, rollbackConfig, setConfig } from './cluster/config.ts';
+import { asConfirmation, configHistory, rollbackConfig, setConfig } from './cluster/config.ts';
 import { setDrained } from './cluster/drain.ts';
 import { rekey } from './cluster/encryption.ts';
 import { leaseHistory, listLeases, releaseLease, reserveLease } from './cluster/leases.ts';
@@ -96,7 +96,12 @@ export function agentApi(agent: RunningAgent): AgentApi {
       ),
     ping: (target, { signal }) => ping(agent, target, signal),
     configGet: async () => read((_, state) => ({ revision: state.configRevision, config: state.config })),
-    configSet: async (params, call) => setConfig(await afterBackup(call), params),
+    configSet: async (params, call) => {
+      const result =
+        asConfirmation(asMember(call), params) ?? (await setConfig(await afterBackup(call), params));
+      if (params.allowsClearText) await agent.clearTextConsent.confirm();
+      return result;
+    },
     configRollback: async ({ revision, yes }, call) => rollbackConfig(await afterBackup(call), revision, yes),
     configHistory: async () => read(configHistory),
     rekey: async ({ yes }, call) => ({ publicKey: await rekey(asMember(call), yes) }),

@@ -283,12 +283,15 @@ export const PEER_PROBLEMS = {
     severity: 'warning',
     isAdvisory: true,
     check: 'D06',
-    examples: [{}],
+    examples: [{}] as readonly { readonly confirmOn?: string }[],
     text: () => 'Container traffic travels between public addresses without encryption.',
-    fix: (_, terms) =>
-      isKubernetes(terms)
-        ? `Set the backend type "wireguard", or "AllowUnencrypted": true if you trust that network, ${IN_NET_CONF}.`
-        : `${ENCRYPT} If you trust that network, set AllowUnencrypted=true instead.`,
+    fix: ({ confirmOn }, terms) => {
+      if (isKubernetes(terms))
+        return `Set the backend type "wireguard", or "AllowUnencrypted": true if you trust that network, ${IN_NET_CONF}.`;
+      return confirmOn === undefined
+        ? `${ENCRYPT} If you trust that network, set AllowUnencrypted=true instead.`
+        : `${ENCRYPT} An earlier version may have set AllowUnencrypted unasked; if you trust that network, confirm it with "tsflannel config set AllowUnencrypted=true" on ${confirmOn} instead.`;
+    },
   }),
 };
 

@@ -75,7 +75,10 @@ const set: CommandSpec = {
       return await assign(context, words.map(readAssignment));
     const text = await readInputFile(path, CONFIG_BYTES_MAX);
     const written = parseConfig(context, text);
-    const kept = transportChoice({}, text) === null ? await neededEncryption(context) : null;
+    // flannel's backend `wireguard` brings its own encryption, and `alloc` can have none.
+    const isOpen = written.Encryption === undefined && written.Backend.Type !== 'alloc';
+    const kept =
+      isOpen && transportChoice({}, text) !== 'encryption' ? await neededEncryption(context) : null;
     const config = { ...written, ...kept };
     const yes = context.flags.isOn(YES);
     const apply = (): Promise<ChangedConfig> => context.ask('configSet', { config, yes });
@@ -84,8 +87,8 @@ const set: CommandSpec = {
 };
 
 /**
- * The encryption settings of a cluster with public addresses; null for any other or an unencrypted one. A file that makes
- * no choice keeps them, because `init` has encrypted the cluster for the same file.
+ * The encryption settings of a cluster with public addresses; null for any other or an unencrypted one. A file that does
+ * not name the encryption keeps them, because `init` has encrypted the cluster for the same file.
  */
 async function neededEncryption(context: Context): Promise<EncryptionConfig | null> {
   const { data } = await context.ask('configGet', {});
@@ -115,12 +118,18 @@ const ASSIGN_ATTEMPTS_MAX = 5;
  */
 async function assign(context: Context, assignments: readonly Assignment[]): Promise<void> {
   const yes = context.flags.isOn(YES);
+  const allows = assignments.some(({ path, value }) => path[0] === 'AllowUnencrypted' && value === true);
   for (let attempt = 1; ; attempt++) {
     const { data } = await context.ask('configGet', {});
     const config = applyAssignments(data.config, assignments);
     try {
       const apply = (): Promise<ChangedConfig> =>
-        context.ask('configSet', { config, yes, expectedRevision: data.revision });
+        context.ask('configSet', {
+          config,
+          yes,
+          expectedRevision: data.revision,
+          ...(allows && { allowsClearText: true }),
+        });
       return await change(
         context,
         config,

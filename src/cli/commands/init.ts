@@ -195,7 +195,7 @@ async function readNetwork(
 function initReport(
   context: Context,
   ready: InitReady,
-  { network: asked, transportChoice: choice }: Pick<InitOptions, 'network' | 'transportChoice'>,
+  { network: asked }: Pick<InitOptions, 'network'>,
   peers: readonly Address[],
 ): Report {
   const { clusterId, token, joinCommand, node, lease } = ready;
@@ -217,10 +217,7 @@ function initReport(
   const hint = ip !== null && isPrivate(ip) && joinCommand.includes(ip) ? `\n${privateAddress(ip)}\n` : '';
 
   const ownIps = Object.values(networkInterfaces()).flatMap((all = []) => all.map(({ address }) => address));
-  // A backend on public addresses may be recorded as `AllowUnencrypted`, but its user has yet to see the warning.
-  const isExposed = choice === 'backend' && ready.network.AllowUnencrypted;
-  const closing = closingWarning({ ...ready, ...(isExposed && { isExposed }) });
-  const warnings = [unlistedHostWarning(peers, node, ownIps) ?? [], closing ?? []].flat();
+  const warnings = [unlistedHostWarning(peers, node, ownIps) ?? [], closingWarning(ready) ?? []].flat();
 
   return {
     warning: warnings.length === 0 ? undefined : warnings.join('\n\n'),

@@ -124,7 +124,7 @@ async function networkDifferences(
   const cache = await readLeaseCache(join(dataDir, LEASE_CACHE_FILE));
   if (cache === null || cache === undefined) return ['the network configuration'];
   // `init` adds these keys by itself. If its record is missing, as after an interruption, it may have been this command.
-  const mayHaveEncrypted = first === null && given.transportChoice === null;
+  const mayHaveEncrypted = first === null && (transport === '' || transport === 'backend');
   const added = mayHaveEncrypted ? /^(AllowUnencrypted|Encryption|WireGuard\.)/ : /^AllowUnencrypted/;
   return configDifferences(cache.snapshot.config, given.network)
     .filter(({ key, to }) => to !== null || !added.test(key))

@@ -3,7 +3,7 @@ import { ENCRYPT } from '../../api/problems/peer-fault.ts';
 import { inFamiliesOf } from '../../config/clear-text.ts';
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
-import { endAt, isPublic, type PathEnd, publicAddressBetween } from '../../lib/net/public-path.ts';
+import { type PathEnd, publicAddressBetween } from '../../lib/net/public-path.ts';
 import type { RequestOf } from '../rpc/rpc.ts';
 import { nodeIdOf } from '../state/members/member.ts';
 import type { ClusterState } from '../state/state.ts';
@@ -27,15 +27,10 @@ export function publicPathError(state: ClusterState, { publicKey, address, uplin
   return exposed === undefined ? null : wouldBeUnencrypted(exposed);
 }
 
-/**
- * Whether the cluster allows clear text, has turned its encryption off, forwards no packets, or has another backend than
- * the default although it was known to have a public address.
- */
-function hasChosenClearText({ config, history, peers, members }: ClusterState): boolean {
+/** Whether the cluster allows clear text, forwards no packets, or has turned its encryption off. */
+function hasChosenClearText({ config, history }: ClusterState): boolean {
   if (config.AllowUnencrypted || config.Backend.Type === 'alloc') return true;
-  if (history.configs.some((revision) => revision.config.Encryption !== undefined)) return true;
-  const known = [...[...members.values()].map(({ address }) => address), ...peers].map(endAt);
-  return config.Backend.Type === 'vxlan' && (hasPublicPath(known) || isPublic(known[0]?.publicIp ?? null));
+  return history.configs.some((revision) => revision.config.Encryption !== undefined);
 }
 
 /** Whether any two of the hosts use a public address. If so, one of them does that with the first host too. */

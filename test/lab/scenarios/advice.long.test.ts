@@ -57,10 +57,10 @@ test('init on an IPv6-only host prints a configuration that works', async () => 
   await six.stop();
 });
 
-test('init with a backend on a public address ends with a warning of unencrypted traffic', async () => {
-  const printed = await report(vps, ['init', '--backend', 'host-gw']);
-  expect(printed).toContain('between public addresses without encryption');
-  expect(printed).not.toContain('private address');
+test('init on a public address gives no hint about private ones', async () => {
+  const init = vps.start(['init', '--encryption', 'none']);
+  await init.until(() => init.stdout.includes('docker-opts --apply') || undefined, 'the report', 90_000);
+  expect(init.stdout).not.toContain('private address');
 });
 
 test('a join that gets no response says so early, and suggests a public address only beyond its subnet', async () => {

@@ -5,7 +5,7 @@
  */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterAll, expect, test } from 'vitest';
+import { afterAll, describe, expect, test } from 'vitest';
 import { Agent, executable } from '../../support/lab/agent.ts';
 import { containers, routed } from '../../support/lab/cluster.ts';
 import type { Lab } from '../../support/lab/lab.ts';
@@ -63,6 +63,50 @@ test.each([[[]], [['--encryption', 'none']]])(
     await spare.json(['down', '--purge', '--yes']);
   },
 );
+
+describe('a backend on public addresses', () => {
+  const OPTIONS = ['--backend', 'host-gw'];
+  const CODE = 'unencrypted-traffic';
+
+  async function purge(...agents: readonly Agent[]): Promise<void> {
+    for (const agent of agents) await agent.stop();
+    for (const agent of agents) await agent.json(['down', '--purge', '--yes']);
+  }
+
+  test('of 2.0.0 stays in clear text, and the host that ran init warns of that', async () => {
+    await initAndUpgrade(vps, OPTIONS);
+    await spare.join(await vps.createToken(), [vps.host.address]);
+    await vps.reports(CODE, { fix: '"tsflannel config set AllowUnencrypted=true" on vps' });
+    expect(await vps.json(['init', '--if-needed', ...OPTIONS])).toMatchObject({ changed: false });
+  });
+
+  test('is not confirmed by another change of the configuration', async () => {
+    await vps.json(['config', 'set', 'CrossProjectNames=false']);
+    await vps.restart();
+    await vps.reports(CODE);
+  });
+
+  test('is confirmed for good by the advised command, even if that host has become a learner', async () => {
+    for (const agent of [office, desk]) await agent.join(await vps.createToken(), [vps.host.address]);
+    for (const name of ['spare', 'office', 'desk']) await vps.json(['member', 'promote', name]);
+    await vps.json(['member', 'demote', 'vps']);
+    await vps.shows({ raft: { role: 'learner' } });
+    expect(await vps.json(['config', 'set', 'AllowUnencrypted=true'])).toMatchObject({ changed: false });
+    await vps.reportsNo(CODE);
+    await vps.restart();
+    await vps.showsPeer('spare', { path: 'direct' });
+    await vps.reportsNo(CODE, 0);
+    await purge(vps, spare, office, desk);
+  });
+
+  test('gets no warning if 2.0.0 was given --encryption none too', async () => {
+    await initAndUpgrade(vps, [...OPTIONS, '--encryption', 'none']);
+    await spare.join(await vps.createToken(), [vps.host.address]);
+    await vps.showsPeer('spare', { path: 'direct' });
+    await vps.reportsNo(CODE, 0);
+    await purge(vps, spare);
+  });
+});
 
 test('a private host joins, and a public one only after the advised setting, with the token that was refused', async () => {
   await initAndUpgrade(office);

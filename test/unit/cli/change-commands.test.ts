@@ -126,7 +126,12 @@ describe('config set', () => {
   test.each([
     ['keeps', '203.0.113.10', {}],
     ['ends', '203.0.113.10', { Encryption: 'none' }],
-    ['ends', '203.0.113.10', { Backend: { Type: 'host-gw' } }],
+    ['keeps', '203.0.113.10', { Backend: { Type: 'host-gw' } }],
+    ['keeps', '203.0.113.10', { Backend: { Type: 'vxlan' } }],
+    ['ends', '203.0.113.10', { Backend: { Type: 'vxlan' }, AllowUnencrypted: true }],
+    ['ends', '203.0.113.10', { Backend: { Type: 'alloc' } }],
+    ['replaces', '203.0.113.10', { Backend: { Type: 'wireguard' } }],
+    ['ends', '10.0.0.11', { Backend: { Type: 'vxlan' } }],
     ['ends', '10.0.0.11', {}],
   ])('%s the encryption of a cluster at %s for a file with %j', async (outcome, publicIp, keys) => {
     const encrypted = { ...config, Encryption: 'wireguard', WireGuard: { ListenPort: 51830 } };

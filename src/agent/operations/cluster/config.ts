@@ -52,6 +52,19 @@ export async function setConfig(
   return await install(operation, state, await fitNetwork(operation, state, parsed.config), yes);
 }
 
+/**
+ * The result of a `config set` that only confirms this host's doubted `AllowUnencrypted`; else null. It changes nothing
+ * in the cluster, so it also works if the host has become a learner.
+ */
+export function asConfirmation(
+  { agent, replica: { state } }: Operation<'clearTextConsent'>,
+  { config, allowsClearText }: Params<'configSet'>,
+): ChangedConfig | null {
+  if (!allowsClearText || !agent.clearTextConsent.isInDoubt || state === null) return null;
+  const isSame = canonicalJson(config) === canonicalJson(state.config);
+  return isSame ? { revision: state.configRevision, changes: [], moved: [] } : null;
+}
+
 /** Narrows a network that contains the LAN of this host or of a member, as `init` does. */
 async function fitNetwork(
   { agent }: Operation<'network'>,

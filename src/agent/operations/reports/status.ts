@@ -15,6 +15,7 @@ import { isGone } from '../../../cluster/state/members/member.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { memberByReplica } from '../../../cluster/state/state.ts';
 import { absentPeers } from '../../../cluster/voting/absent-peers.ts';
+import { isTrafficExposed } from '../../../diagnose/peers/exposure.ts';
 import type { AgentPeerState, AgentRaftState, AgentState } from '../../../diagnose/status/agent-state.ts';
 import { buildStatus, isReached, type WaitTarget } from '../../../diagnose/status/health.ts';
 import { deadline } from '../../../lib/async/deadline.ts';
@@ -86,8 +87,9 @@ async function stateWith(agent: RunningAgent, stalls: readonly Problem[]): Promi
 export function agentState(agent: RunningAgent): AgentState {
   const { replica, membership } = agent.cluster;
   const ports = agent.extras.read('forwarder', ({ statuses }) => statuses) ?? [];
+  const network = networkState(agent.network, peerStates(agent));
   return {
-    ...networkState(agent.network, peerStates(agent)),
+    ...network,
     clusterId: membership.clusterId,
     node: nodeStatus(agent),
     raft: replica === null ? null : raftState(replica),
@@ -101,8 +103,20 @@ export function agentState(agent: RunningAgent): AgentState {
       ...massLossProblems(agent.cluster.connectedReplica),
       ...replacementProblems(replica),
       ...absentPeerProblems(replica),
+      ...unconfirmedExposure(agent, network),
     ],
   };
+}
+
+/** The warning of unencrypted traffic that `AllowUnencrypted` has silenced, if the user may not have chosen that. */
+function unconfirmedExposure(
+  { clearTextConsent, network: { dataPlane, watcher } }: RunningAgent,
+  { node, peers }: Pick<AgentState, 'node' | 'peers'>,
+): readonly Problem[] {
+  if (!clearTextConsent.isInDoubt || dataPlane.snapshot === null) return [];
+  const { AllowUnencrypted, ...config } = dataPlane.snapshot.config;
+  const isHidden = AllowUnencrypted && isTrafficExposed(config, watcher.link, node, peers);
+  return isHidden ? [problem('unencrypted-traffic', { confirmOn: node.name })] : [];
 }
 
 export function agentProblems(agent: AgentParts): readonly Problem[] {

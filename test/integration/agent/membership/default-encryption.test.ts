@@ -65,6 +65,16 @@ const networkFor = (setting: Setting) => onHost(setting, withDefaultEncryption);
 
 test.each<[string, Setting]>([
   ['a public address', {}],
+  ['a public address and --backend host-gw', { options: { backend: 'host-gw' } }],
+  ['a public address and --backend vxlan', { options: { backend: 'vxlan' } }],
+  [
+    "a public address and flannel's usual file",
+    { file: { Backend: { Type: 'vxlan', DirectRouting: true } } },
+  ],
+  [
+    'a public address and host-gw without a tunnel',
+    { file: { backend: { Type: 'host-gw', Fallback: 'none' } } },
+  ],
   ['a public address behind 1:1 NAT', { ...PRIVATE, flags: { 'public-ip': ['203.0.113.10'] } }],
   ['a public peer', { ...PRIVATE, peers: ['10.0.0.12', '198.51.100.10'] }],
   ['a global IPv6 peer on another link', { ...DUAL, peers: ['2001:db8:2::12'] }],
@@ -91,9 +101,9 @@ test.each<[string, Setting, true?]>([
     'a takeover with --encryption none',
     { flags: { 'adopt-flannel': ['true'] }, options: { encryption: 'none' } },
   ],
-  ['--backend vxlan', { options: { backend: 'vxlan' } }],
+  ['a takeover with a backend', { flags: { 'adopt-flannel': ['true'] }, options: { backend: 'vxlan' } }],
   ['the backend alloc', { file: { Backend: { Type: 'alloc' } } }],
-  ['the backend host-gw', { file: { backend: { Type: 'host-gw' } } }, true],
+  ['a backend with --encryption none', { options: { backend: 'vxlan', encryption: 'none' } }, true],
   ['--encryption none', { options: { encryption: 'none' } }, true],
   ['--encryption none on private addresses', { ...PRIVATE, options: { encryption: 'none' } }, true],
   ['the encryption none in the file', { file: { encryption: 'none' } }, true],

@@ -50,6 +50,7 @@ test.each([
   ['a private host beside a sole public one', [RENTED], LAN_2, {}, RENTED],
   ['a public neighbour of a sole public host', [RENTED], RENTED_2, {}, RENTED_2],
   ['a public host in a private cluster with VXLAN', [LAN, '10.0.0.2'], RENTED_2, VXLAN, RENTED_2],
+  ['a neighbour of a sole public host with VXLAN', [RENTED], RENTED_2, VXLAN, RENTED_2],
   [
     'another IPv6 link',
     [`${LAN} 2001:db8:1::1`],
@@ -77,7 +78,6 @@ test.each([
   ['an encrypted cluster', [LAN], RENTED_2, { Encryption: 'sites' }],
   ['a cluster that allows clear text', [LAN], RENTED_2, { AllowUnencrypted: true }],
   ['a cluster that forwards no packets', [LAN], RENTED_2, { Backend: { Type: 'alloc' } }],
-  ['a cluster that was created with VXLAN on a public address', [RENTED], RENTED_2, VXLAN],
   ['a cluster that has a public path already', [LAN, RENTED], RENTED_2, {}],
   ['global IPv6 on one link', [`${LAN} 2001:db8:1::1`], `${LAN_2} 2001:db8:1::9 2001:db8:1::/64`, DUAL],
   [
@@ -116,7 +116,7 @@ test('admits a member that returns at a public address, also if a recovery has l
   }
 });
 
-test('turning the encryption off is a choice of clear text, and so is VXLAN with a public address in --peers', () => {
+test('turning the encryption off is a choice of clear text, unlike VXLAN with a public address in --peers', () => {
   const state = clusterOf([LAN]);
   const configs = state.history.configs.map((one) => ({
     ...one,
@@ -124,6 +124,5 @@ test('turning the encryption off is a choice of clear text, and so is VXLAN with
   }));
   expect(publicPathError({ ...state, history: { ...state.history, configs } }, joinOf(RENTED_2))).toBeNull();
   const peers = [toIp(RENTED_2)];
-  expect(publicPathError({ ...clusterOf([LAN], VXLAN), peers }, joinOf(RENTED_2))).toBeNull();
-  expect(publicPathError({ ...state, peers }, joinOf(RENTED_2))).not.toBeNull();
+  expect(publicPathError({ ...clusterOf([LAN], VXLAN), peers }, joinOf(RENTED_2))).not.toBeNull();
 });
