@@ -65,7 +65,7 @@ if [ "$1" = join ] && [ -e public ] && [ ! -e ../setting ]; then
 fi
 case "$1 $2" in
   'config set') echo "$3" >../setting ;;
-  'config get') if [ "$3" = Backend.Type ]; then cat backend 2>/dev/null || echo host-gw; else echo 51820; fi ;;
+  'config get') echo 51820 ;;
   'status --json') [ -e responds ] && echo '{"cluster":{"id":"c1"},"raft":{"role":"leader"}}' ;;
   init* | join* | agent*) touch responds ;;
   'members --json') echo '[{"name":"voter"},{"name":"learner"}]' ;;
@@ -274,15 +274,16 @@ describe('a host with a public address', () => {
   );
 
   test.each([
-    ['--encryption none', {}],
-    ['--encryption=none', {}],
-    ['--backend host-gw', {}],
-    ['--config vxlan.json', { backend: 'vxlan' }],
-  ])('joins in clear text after %s', async (options, files) => {
-    addHost('a', { ...DOCKER, ...files });
+    ['--encryption none', 'AllowUnencrypted=true'],
+    ['--encryption=none', 'AllowUnencrypted=true'],
+    ['--backend vxlan --encryption none', 'AllowUnencrypted=true'],
+    ['--backend host-gw', 'Encryption=wireguard'],
+    ['--config vxlan.json', 'Encryption=wireguard'],
+  ])('after %s, joins with %s', async (options, setting) => {
+    addHost('a', DOCKER);
     addHost('b', PUBLIC);
     expect(await run(`--init a b -- ${options}`)).toMatchObject(SUCCESS);
-    expect(settingsOn('a')).toEqual(['config set AllowUnencrypted=true']);
+    expect(settingsOn('a')).toEqual([`config set ${setting}`]);
   });
 
   test('stops the run without WireGuard, and the advised option completes it', async () => {

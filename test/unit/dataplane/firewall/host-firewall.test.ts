@@ -453,8 +453,8 @@ describe("the file of the host's original settings", () => {
   test.each([
     ['invalid JSON', '{'],
     [
-      'a key that tsflannel must not write',
-      '{"formatVersion":1,"bootId":"b001","sysctls":{"../../etc/passwd":"1"},"filter":{}}',
+      'a value that tsflannel must not write',
+      '{"formatVersion":1,"bootId":"b001","sysctls":{"net/ipv4/ip_forward":"x"},"filters":{}}',
     ],
     ['another version', '{"formatVersion":2}'],
   ])('with %s is rejected with a clear error, and nothing is changed', async (_, content) => {
