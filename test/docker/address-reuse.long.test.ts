@@ -342,6 +342,7 @@ describe.each(VARIANTS)('on the networks shop and $shared, with Docker $engine.v
     await exchange(c, released.executable);
     await swap();
     await allAreReached();
+    await exchange(c, executable());
   });
 
   test('a closed address stays closed through a rollback and an upgrade, and opens afterwards', async () => {

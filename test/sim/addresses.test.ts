@@ -101,12 +101,15 @@ describe.each(SIZES)('in a $size cluster', ({ absent }) => {
 
   test('a starting agent with a slow nft keeps an address bound if its owner ends before its port is found', async () => {
     const { world, host } = await deployed(absent);
+    host(4).run([...APPLICATIONS, 'job']);
+    await world.pass(1_000);
     await Promise.all([host(4).stopAgent(), host(5).stopAgent()]);
-    swap(host(4));
+    // The first write, which closes the address of the job, delays the search for the other ports.
+    host(4).run(APPLICATIONS);
     world.machineOf(host(4)).writeMs = 3_000;
     host(4).startAgent();
     await world.pass(1_000);
-    host(4).run(['job', 'other-job']);
+    swap(host(4));
     await world.pass(12_000);
     await expectRecovery(world);
   });
@@ -143,7 +146,7 @@ describe.each(SIZES)('in a $size cluster', ({ absent }) => {
     'host %i gets the confirmations of the readers of a voter that it cannot reach',
     async (id) => {
       const { world, host } = await deployed(absent);
-      world.cut(host(id), host(2), 0);
+      world.cut(host(id), host(3), 0);
       await world.pass(1_000);
       swap(host(id));
       await world.pass(2 * HOLD_MS);
