@@ -119,6 +119,8 @@ export class Worker implements AsyncDisposable {
     const served = this.#waiting.splice(0);
     const isPeriodic = !this.#isWoken && served.length === 0 && this.#error === null;
     this.#isWoken = false;
+    // The task may wake this worker before its first await, and so before the assignment below.
+    this.#running = Promise.resolve();
     this.#running = this.#run(isPeriodic).finally(() => {
       this.#running = null;
       for (const resolve of served) resolve();

@@ -162,3 +162,18 @@ it('calls a run periodic only if no wake, finish or failure has asked for it', a
   await worker.finish();
   expect(run.mock.lastCall?.[1]).toBe(false);
 });
+
+it('a run that wakes its worker before its first await is not overlapped by the next', async () => {
+  const ends: (() => void)[] = [];
+  const run = (): Promise<void> => {
+    if (ends.length === 0) worker.wake(10);
+    return new Promise((resolve) => ends.push(resolve));
+  };
+  const worker = new Worker({ run, onError: () => undefined });
+  worker.wake();
+  await vi.advanceTimersByTimeAsync(100);
+  expect(ends).toHaveLength(1);
+  ends[0]?.();
+  await vi.advanceTimersByTimeAsync(1);
+  expect(ends).toHaveLength(2);
+});
