@@ -257,9 +257,9 @@ export class AddressWorld extends World {
       store: machine.holdStore,
       logged: new Map(),
       onOpened: () => keeper?.refresh(),
-      onPorts: () => {
+      onPorts: async () => {
         const { ports } = guard;
-        void write(() => Object.assign(machine, { ports }));
+        await write(() => Object.assign(machine, { ports }));
       },
       log,
     });
@@ -273,6 +273,7 @@ export class AddressWorld extends World {
     return {
       keeperOptions: {
         closed: (local, settings) => guard.withheld(local, settings),
+        unbound: (local, settings) => guard.unbound(local, settings),
         onCurrent: ({ services }) =>
           lists.confirmReleases(groupBy(targets.outdated(services), (address) => node(hostIdOf(address)))),
       },

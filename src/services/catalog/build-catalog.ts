@@ -22,7 +22,7 @@ import { localPublications } from './local/published-ports.ts';
 import { chooseShared, lacksLabels, type Sharing } from './local/shared-groups.ts';
 import { hostNames } from './name-grammar.ts';
 import { servicesOf } from './services.ts';
-import { withheld } from './withheld.ts';
+import { withheld, withoutAddresses } from './withheld.ts';
 
 export interface CatalogInputs {
   readonly nodeId: NodeId;
@@ -42,6 +42,8 @@ export interface CatalogInputs {
   readonly undelivered?: readonly PortRange[];
   /** The addresses of local containers that are about to open to the other hosts. */
   readonly closed?: ReadonlySet<Ip>;
+  /** The addresses of local containers that are not bound to their ports yet. */
+  readonly unbound?: ReadonlySet<Ip>;
 }
 
 /** Builds the catalog. Returns `previous` itself if nothing has changed. */
@@ -102,7 +104,7 @@ function sharingOf({ nodeId, state, settings, local }: CatalogInputs, previous?:
 }
 
 function ownList(
-  { nodeId, state, settings, undelivered = NONE, closed = new Set() }: CatalogInputs,
+  { nodeId, state, settings, undelivered = NONE, closed = new Set(), unbound = new Set() }: CatalogInputs,
   local: readonly LocalContainer[],
   hosts: readonly CatalogHost[],
   sharing: Sharing | null,
@@ -120,7 +122,7 @@ function ownList(
     ownedNames: ownedNamesOf(before.ownedNames, local, others, networks),
   };
   const list = { ...EMPTY_LIST, ...names, groups, identities, publications };
-  return reuseList(previous, withheld(list, closed, others));
+  return reuseList(previous, withheld(withoutAddresses(list, unbound), closed, others));
 }
 
 function reuseList(before: HostList | undefined, list: HostList): HostList {

@@ -38,6 +38,16 @@ export function withheld(own: HostList, closed: ReadonlySet<Ip>, others: readonl
   };
 }
 
+/** This host's list without the DNS records, replicas and backends at these addresses. */
+export function withoutAddresses(own: HostList, hidden: ReadonlySet<Ip>): HostList {
+  if (hidden.size === 0) return own;
+  return {
+    ...own,
+    containers: own.containers.filter(({ addresses }) => !addresses.some((ip) => hidden.has(ip))),
+    groups: own.groups.flatMap((group) => withContainers(group, ({ address }) => !hidden.has(address))),
+  };
+}
+
 /** The names that a container may have in common with its replicas. */
 function namesOf({ network, names, aliases = [], service }: NamedContainer): readonly string[] {
   return [...names, ...aliases, ...(service === undefined ? [] : [service])].map(

@@ -80,6 +80,8 @@ export class Enforcer implements Feature {
   #havePortsChanged = false;
   /** Set while the database is damaged and no policy is known. The owners' ports must still follow the containers. */
   #hasOnlyPorts = false;
+  /** Resolves when the next write that begins has ended. */
+  #nextWrite = Promise.withResolvers<void>();
 
   constructor({ tables, system, search, guard, denialFile, log }: EnforcerOptions) {
     this.#guard = guard;
@@ -95,7 +97,11 @@ export class Enforcer implements Feature {
       onError: (error) => log.warn('denials-not-saved', messageOf(error)),
     });
     this.#writer = new Worker({
-      run: () => this.#write(),
+      run: () => {
+        const { resolve } = this.#nextWrite;
+        this.#nextWrite = Promise.withResolvers();
+        return this.#write().finally(resolve);
+      },
       intervalMs: COLLECT_MS,
       // Rethrow a bug instead of logging it, because the tables might still permit what has been revoked.
       onError: unlessBug((error) => log.warn('policy-not-applied', messageOf(error))),
@@ -135,19 +141,21 @@ export class Enforcer implements Feature {
     this.#catalog = catalog;
     if (!mayHaveNewPorts && isDeepStrictEqual(networks, this.#networks)) return;
     this.#networks = networks;
-    this.writeSoon();
+    void this.writeSoon();
   }
 
-  /** Writes the tables at once, or when a new container's confirmations are due. */
-  writeSoon(): void {
+  /** Writes the tables at once, or when a new container's confirmations are due. Resolves after that attempt. */
+  writeSoon(): Promise<void> {
+    const { promise } = this.#nextWrite;
     if (this.#catalog !== null && awaitsConfirmation(this.#catalog)) this.#writer.wake(CONFIRMATION_MS);
     else void this.#writer.finish();
+    return promise;
   }
 
   followPorts(): void {
     if (!this.#networks?.length) return;
     this.#havePortsChanged = true;
-    this.writeSoon();
+    void this.writeSoon();
   }
 
   /** Resolves with whether a write for the last catalog has ended. `failureOn` tells whether it failed. */

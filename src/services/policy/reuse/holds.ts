@@ -54,6 +54,8 @@ const FIRST_VERSION = 1;
 const UNCONFIRMED = Number.POSITIVE_INFINITY;
 
 export class Holds {
+  /** The addresses that are not bound to their owners' ports yet. An owner that is back does not open them. */
+  unbound: ReadonlySet<Ip> = new Set();
   #owners: Owners;
   /** The holds of each address, the newest first. Two are enough, because at most one owner can be back. */
   readonly #holds = new Map<Ip, readonly Hold[]>();
@@ -198,7 +200,7 @@ export class Holds {
   }
 
   #inEffect(address: Ip): readonly Hold[] {
-    const present = this.#owners.get(address);
+    const present = this.unbound.has(address) ? undefined : this.#owners.get(address);
     return this.#holds.get(address)?.filter(({ owner }) => !isSameOwner(owner, present)) ?? [];
   }
 }

@@ -19,6 +19,7 @@ import type { ContainerPorts } from '../container-ports.ts';
 import { Holds } from './holds.ts';
 import type { HoldStore } from './holds-file.ts';
 import type { LostPorts } from './lost-ports.ts';
+import { NewOwners, type Tenancy } from './new-owners.ts';
 import { announcedAddresses, type Owners, ownerOf } from './owners.ts';
 import { closureTables, type OwnerPorts } from './reuse-tables.ts';
 import { closuresOf, type Leases } from './sources.ts';
@@ -32,9 +33,9 @@ export interface ReuseGuardOptions {
   readonly store: HoldStore;
   /** The owners that the Raft log has at the start. */
   readonly logged: Owners;
-  /** Called when `ports` has changed. */
-  readonly onPorts: () => void;
-  /** Called when `withheld` may have shrunk. */
+  /** Called when `ports` has changed. Resolves when the attempt to write them has ended. */
+  readonly onPorts: () => Promise<void>;
+  /** Called when `withheld` or `unbound` may have shrunk. */
   readonly onOpened: () => void;
   readonly log: Pick<Log, 'warn'>;
 }
@@ -46,6 +47,8 @@ const CHECK_MS_MIN = 50;
 const CHECK_MS_MAX = 1_000;
 /** How long changes are collected before they are saved. */
 const SAVE_MS = 500;
+/** How long a new owner whose port is not found stays unannounced. It has usually left again, and that event is on its way. */
+const NO_PORT_MS = 1_000;
 const NO_LEASES: Leases = { peers: [] };
 
 function ownersOf(containers: Containers): Owners {
@@ -58,12 +61,17 @@ export class ReuseGuard implements AsyncDisposable {
   readonly #options: ReuseGuardOptions;
   readonly #claim: TableClaim;
   readonly #holds: Holds;
+  readonly #newOwners = new NewOwners();
   readonly #writer: Worker;
   readonly #saver: Worker;
   #catalog: Catalog | null = null;
   #containers: Containers | null = null;
   /** The containers that `ports` belongs to. */
   #portsOf: Containers = new Map();
+  /** Resolves when the last `ports` have been written. */
+  #portsWritten = Promise.resolve();
+  /** False while no port has been found, as for an agent that cannot see the containers' processes. */
+  #findsPorts = false;
   #changedAtMs = performance.now();
   /** The addresses that were withheld before the write that is under way, which may open them. */
   #opening: readonly Ip[] = [];
@@ -97,20 +105,33 @@ export class ReuseGuard implements AsyncDisposable {
    * are announced.
    */
   withheld(local: readonly LocalContainer[], settings: CatalogSettings): ReadonlySet<Ip> {
-    const isFollowed = local === this.#catalog?.local && settings === this.#catalog.settings;
-    const owners = isFollowed
+    const owners = this.#isFollowed(local, settings)
       ? this.#holds.owners
       : ownersOf(announcedAddresses(local, settings, this.#holds.owners));
     const withheld = [...this.#opening, ...this.#holds.withheld(owners)];
     return new Set(withheld.length > 0 && this.#otherHosts().length > 0 ? withheld : []);
   }
 
+  /** The addresses of these containers that must not be announced yet, because they are not bound to their ports. */
+  unbound(local: readonly LocalContainer[], settings: CatalogSettings): ReadonlySet<Ip> {
+    const followed = this.#isFollowed(local, settings) ? this.#containers : null;
+    return this.#newOwners.unbound(followed ?? announcedAddresses(local, settings, this.#holds.owners));
+  }
+
+  /** Resolves when the addresses of the last catalog's new containers are bound. */
+  async catchUp(): Promise<void> {
+    if (this.#newOwners.waiting.size === 0) return;
+    await this.flush();
+    await this.#portsWritten;
+  }
+
   /** Call it for each catalog, after the catalog's own list has been published, so that no short-lived owner is missed. */
   update(catalog: Catalog): void {
-    const { local, settings } = catalog;
+    const { local, settings, isCaughtUp } = catalog;
     const before = this.#catalog;
+    const isFollowed = this.#isFollowed(local, settings) && isCaughtUp === before?.isCaughtUp;
     this.#catalog = catalog;
-    if (local === null || (local === before?.local && settings === before.settings)) {
+    if (local === null || isFollowed) {
       if (before === null) this.#writer.wake();
       return;
     }
@@ -122,6 +143,7 @@ export class ReuseGuard implements AsyncDisposable {
       this.#otherHosts(),
       this.#changedAtMs,
     );
+    if (isCaughtUp) this.#newOwners.follow(containers, this.#changedAtMs);
     this.#containers = containers;
     void this.#writer.finish();
   }
@@ -145,10 +167,16 @@ export class ReuseGuard implements AsyncDisposable {
     await this.#saver.close();
   }
 
+  #isFollowed(local: Catalog['local'], settings: CatalogSettings): boolean {
+    return local === this.#catalog?.local && settings === this.#catalog.settings;
+  }
+
   async #write(): Promise<void> {
     const containers = this.#containers;
     const local = this.#catalog?.local ?? [];
     const nowMs = performance.now();
+    const { waiting } = this.#newOwners;
+    this.#holds.unbound = new Set(waiting.keys());
     const opening = this.#holds.withheld(this.#holds.owners);
     this.#opening = opening;
     this.#advance(nowMs);
@@ -160,11 +188,31 @@ export class ReuseGuard implements AsyncDisposable {
     this.#saver.wake(SAVE_MS);
     if (containers === null) return;
 
-    const ports = await this.#readPorts(containers, local);
+    const ports = await this.#readPorts(containers, local).catch((error: unknown) => {
+      this.#settle([...waiting.values()]);
+      throw error;
+    });
     this.#portsOf = containers;
-    if (reuse(this.ports, ports) === this.ports) return;
-    this.ports = ports;
-    this.#options.onPorts();
+    this.#findsPorts ||= ports.size > 0;
+    if (reuse(this.ports, ports) !== this.ports) {
+      this.ports = ports;
+      this.#portsWritten = this.#options.onPorts();
+    }
+
+    const ready = [...waiting].flatMap(([address, tenancy]) => {
+      const awaitsPort = this.#findsPorts && !ports.has(address) && containers.get(address)?.pid !== 0;
+      return awaitsPort && nowMs < tenancy.sinceMs + NO_PORT_MS ? [] : tenancy;
+    });
+    if (ready.length < waiting.size) this.#writer.wake(NO_PORT_MS / 4);
+    void this.#portsWritten.then(() => this.#settle(ready));
+  }
+
+  /** Lets these owners be announced, and opens the addresses that have returned to them. */
+  #settle(tenancies: readonly Tenancy[]): void {
+    if (tenancies.every(({ isSettled }) => isSettled)) return;
+    for (const tenancy of tenancies) tenancy.isSettled = true;
+    if (!this.#holds.isEmpty) void this.#writer.finish();
+    this.#options.onOpened();
   }
 
   /** The other members. While the database is damaged, the leases name them. */

@@ -1,5 +1,5 @@
 /** The rules for addresses that change hands, with real agents. test/docker/address-reuse sends the packets. */
-import { expect, test, vi } from 'vitest';
+import { test, vi } from 'vitest';
 import { portNumber } from '../../../../src/services/policy/port-numbers.ts';
 import { becomes } from '../../../support/eventually.ts';
 import { testCluster } from '../../../support/in-process/test-cluster.ts';
@@ -43,7 +43,7 @@ test('a container of the same name gets its address back without a confirmation'
   await becomes('the closures', closures(a), [`${address} from 10.6.2.0/24`]);
   const { pid } = await a.runContainer('site', { networks: ['shop'] });
   await becomes('the bindings', bindings(a), [`${portNumber(pid * 10)} . ${address}`]);
-  expect(closures(a)()).toEqual([]);
+  await becomes('the closures', closures(a), []);
 });
 
 test('turning DNS off closes no address of a running container', async () => {
