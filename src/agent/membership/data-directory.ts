@@ -66,6 +66,8 @@ export function dataFiles(dataDir: string) {
     addresses: join(dataDir, 'addresses.json'),
     /** The other hosts' container lists that the log may lack. */
     receivedLists: join(dataDir, RECEIVED_LISTS_FILE),
+    /** Which labels the containers have from their images. It outlasts the membership, as they may. */
+    imageLabels: join(dataDir, 'image-labels.json'),
     /** The bridges of Compose projects with limited egress, and the connections that `--egress` has denied. */
     egress: join(dataDir, 'egress.json'),
     /** The restricted networks of this host. It outlasts the membership, as their containers may. */

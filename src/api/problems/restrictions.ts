@@ -70,6 +70,10 @@ const IMAGE_LABELS = {
     effect: `has the label ${ALLOW_FROM_LABEL}, which can permit only clients of the container's own project`,
     fix: "To permit the other clients, set that label on the container. Its value must differ from the image's, so end it with a comma.",
   },
+  unknown: {
+    effect: `is gone, so the label ${ALLOW_FROM_LABEL} may be the image's, and permits only clients of the container's own project`,
+    fix: 'To permit the other clients, recreate the container from an image that exists.',
+  },
 } as const;
 
 function causesOf<T extends object>(causes: T): readonly (keyof T)[] {
@@ -108,7 +112,9 @@ export const RESTRICTION_PROBLEMS = {
     title: 'Label of an image is ignored',
     severity: 'warning',
     check: 'D24',
-    examples: causesOf(IMAGE_LABELS).map((label) => ({ label, containers })),
+    examples: causesOf(IMAGE_LABELS)
+      .slice(0, 2)
+      .map((label) => ({ label, containers })),
     text: (facts) => `The image of ${list(facts.containers)} ${IMAGE_LABELS[facts.label].effect}.`,
     fix: ({ label }) => IMAGE_LABELS[label].fix,
   }),

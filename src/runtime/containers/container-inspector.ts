@@ -8,6 +8,7 @@ import { PATIENCE_MS } from '../engine/connections.ts';
 import { type EngineClient, EngineError, isAbsent } from '../engine/engine-client.ts';
 import { type EngineContainer, type ListedContainer, parseInspection } from './containers.ts';
 import { ImageLabels, imageIdOf } from './image-labels.ts';
+import type { LabelVerdicts } from './label-verdicts.ts';
 
 export type InspectionResult = EngineContainer | EngineError;
 
@@ -42,9 +43,9 @@ export class ContainerInspector {
   /** The ids of the containers that ran in the last round; null before the first. */
   #runningBefore: ReadonlySet<string> | null = null;
 
-  constructor(client: Pick<EngineClient, 'get'>, onLateResponse: () => void) {
+  constructor(client: Pick<EngineClient, 'get'>, onLateResponse: () => void, verdicts?: LabelVerdicts) {
     this.#client = client;
-    this.#images = new ImageLabels(client);
+    this.#images = new ImageLabels(client, verdicts);
     this.#onLateResponse = onLateResponse;
   }
 

@@ -12,6 +12,7 @@ import { ContainerInspector } from './container-inspector.ts';
 import type { EngineContainer, ListedContainer } from './containers.ts';
 import { withoutInheritedProject } from './image-labels.ts';
 import { markInitContainers } from './init-containers.ts';
+import type { LabelVerdicts } from './label-verdicts.ts';
 import { worthInspecting } from './worth-inspecting.ts';
 
 /** What the events since the last read say about one container. */
@@ -38,8 +39,8 @@ export class ContainerTracker {
   #hasRead = false;
 
   /** `onLateResponse` is called when an inspection completes after the last read has stopped waiting for it. */
-  constructor(client: EngineClient, onLateResponse: () => void = () => undefined) {
-    this.#inspector = new ContainerInspector(client, onLateResponse);
+  constructor(client: EngineClient, onLateResponse: () => void = () => undefined, verdicts?: LabelVerdicts) {
+    this.#inspector = new ContainerInspector(client, onLateResponse, verdicts);
   }
 
   /** All containers. The list and each container keep their identity until they change. */
@@ -137,7 +138,7 @@ export class ContainerTracker {
         continue;
       }
       if (result.status === 404) continue; // removed since it was listed
-      containers.push({ ...listed, details: null });
+      containers.push({ ...listed, ...verdictOf(this.#byId.get(listed.id)), details: null });
       unreadable.push({
         kind: 'container',
         name: listed.name,
@@ -180,6 +181,14 @@ export class ContainerTracker {
     const lacksLabels = this.#inspector.keepsLabels && known.details?.labels === undefined;
     return lacksLabels ? { ...known, details: null } : known;
   }
+}
+
+/** What an earlier inspection has found about the labels of a container's image. A failed one must not make them count. */
+function verdictOf(
+  known: EngineContainer | undefined,
+): Pick<EngineContainer, 'inheritedLabels' | 'isImageGone'> {
+  const { inheritedLabels, isImageGone } = known ?? {};
+  return { ...(inheritedLabels && { inheritedLabels }), ...(isImageGone && { isImageGone }) };
 }
 
 /** Whether an inspection shows that the known run of a container has ended, although no event has said so. */

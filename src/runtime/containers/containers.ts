@@ -53,8 +53,10 @@ export interface EngineEndpoint {
 export interface EngineContainer extends ListedContainer {
   /** The details from `inspect`; null for a container that was not inspected. */
   readonly details: ContainerDetails | null;
-  /** The keys of the `labels` that its image has with the same value. Read only if it has a project or an allow-from label. */
+  /** The keys of its allow-from label and of Compose's `labels`, if they count as its image's. */
   readonly inheritedLabels?: readonly string[];
+  /** Set if its allow-from label counts as the image's only because nothing tells where it comes from. */
+  readonly isImageGone?: true;
   /** Set if Compose's labels are left out, because only its image has set them. */
   readonly hasIgnoredProject?: true;
 }

@@ -9,6 +9,7 @@ import { type EngineClient, EngineError } from '../engine/engine-client.ts';
 import { containerLabels, optionalField, plainObject, section } from '../engine/engine-fields.ts';
 import { COMPOSE_PROJECT, type EngineContainer } from './containers.ts';
 import { hasLabelsOfBuild } from './init-containers.ts';
+import type { LabelVerdict, LabelVerdicts } from './label-verdicts.ts';
 
 type Labels = EngineContainer['labels'];
 
@@ -24,10 +25,13 @@ export function imageIdOf(inspection: unknown): string | undefined {
 
 export class ImageLabels {
   readonly #client: Pick<EngineClient, 'get'>;
+  readonly #verdicts: LabelVerdicts | undefined;
   readonly #byImage = new ExpiringMap<string, Labels>(CACHED_MS, CACHED_IMAGES_MAX);
 
-  constructor(client: Pick<EngineClient, 'get'>) {
+  /** Without `verdicts`, a container whose image is gone counts as never seen. */
+  constructor(client: Pick<EngineClient, 'get'>, verdicts?: LabelVerdicts) {
     this.#client = client;
+    this.#verdicts = verdicts;
   }
 
   /** The container with its `inheritedLabels`. Throws EngineError if Docker does not respond. */
@@ -35,22 +39,46 @@ export class ImageLabels {
     const { labels } = container;
     if (imageId === undefined || !(COMPOSE_PROJECT in labels || ALLOW_FROM_LABEL in labels)) return container;
     const ofImage = this.#byImage.get(imageId) ?? (await this.#read(imageId));
-    this.#byImage.set(imageId, ofImage);
-    const inheritedLabels = Object.keys(labels).filter((key) => labels[key] === ofImage[key]);
-    return inheritedLabels.length === 0 ? container : { ...container, inheritedLabels };
+    if (ofImage !== null) this.#byImage.set(imageId, ofImage);
+    const byImage = ofImage && verdictOn(labels, ofImage);
+    return withVerdict(container, (await this.#verdicts?.decide(container, byImage)) ?? byImage);
   }
 
-  async #read(imageId: string): Promise<Labels> {
+  /** The labels of an image; null if Docker has deleted it, or lost its content, while its containers remain. */
+  async #read(imageId: string): Promise<Labels | null> {
     const parse = (value: unknown): Labels =>
       containerLabels(optionalField(section(new Fields(value), 'Config'), 'Labels', plainObject) ?? {});
     try {
       return await this.#client.get(`/images/${imageId}/json`, parse);
     } catch (error) {
-      // Docker may have deleted an image, or lost its content, while its containers remain. They must keep working.
-      if (error instanceof EngineError && error.status !== null) return {};
+      if (error instanceof EngineError && error.status !== null) return null;
       throw error;
     }
   }
+}
+
+function verdictOn(labels: Labels, ofImage: Labels): LabelVerdict {
+  const isInherited = (key: string): boolean => labels[key] === ofImage[key];
+  return {
+    inheritsProject:
+      COMPOSE_PROJECT in labels && !hasLabelsOfBuild(labels) && composeKeys(labels).every(isInherited),
+    ...(ALLOW_FROM_LABEL in labels && { inheritsAllowFrom: isInherited(ALLOW_FROM_LABEL) }),
+  };
+}
+
+/** Applies a verdict. In doubt the project counts, because the container must keep working, and allow-from does not. */
+function withVerdict(container: EngineContainer, verdict: LabelVerdict | null): EngineContainer {
+  const isInDoubt = ALLOW_FROM_LABEL in container.labels && verdict?.inheritsAllowFrom === undefined;
+  const inheritedLabels = [
+    ...(verdict?.inheritsProject ? composeKeys(container.labels) : []),
+    ...(verdict?.inheritsAllowFrom || isInDoubt ? [ALLOW_FROM_LABEL] : []),
+  ];
+  if (inheritedLabels.length === 0) return container;
+  return { ...container, inheritedLabels, ...(isInDoubt && { isImageGone: true }) };
+}
+
+function composeKeys(labels: Labels): readonly string[] {
+  return Object.keys(labels).filter((key) => key.startsWith(COMPOSE_PREFIX));
 }
 
 /**
@@ -59,8 +87,8 @@ export class ImageLabels {
  */
 export function withoutInheritedProject(container: EngineContainer): EngineContainer {
   const { labels, inheritedLabels = [] } = container;
-  if (!inheritedLabels.includes(COMPOSE_PROJECT) || hasLabelsOfBuild(labels)) return container;
-  const ofCompose = Object.keys(labels).filter((key) => key.startsWith(COMPOSE_PREFIX));
+  if (!inheritedLabels.includes(COMPOSE_PROJECT)) return container;
+  const ofCompose = composeKeys(labels);
   if (!ofCompose.every((key) => inheritedLabels.includes(key))) return container;
   const others = Object.entries(labels).filter(([key]) => !ofCompose.includes(key));
   return { ...container, labels: Object.fromEntries(others), hasIgnoredProject: true };

@@ -6,6 +6,7 @@ import { deadline, untilAborted } from '../../lib/async/deadline.ts';
 import { rethrow, Worker } from '../../lib/async/worker.ts';
 import { ContainerTracker } from '../containers/container-tracker.ts';
 import type { EngineContainer } from '../containers/containers.ts';
+import type { LabelVerdicts } from '../containers/label-verdicts.ts';
 import type { Runtime } from '../runtime.ts';
 import {
   type EngineInfo,
@@ -21,6 +22,7 @@ import { type EngineEvent, parseEvent } from './engine-event.ts';
 interface EngineSessionOptions {
   readonly client: EngineClient;
   readonly runtime: Runtime;
+  readonly verdicts: LabelVerdicts | undefined;
   readonly keepsLabels: () => boolean;
   readonly inspectsPublishers: () => boolean;
   /** Whether the host has another runtime by now. */
@@ -100,7 +102,7 @@ export class EngineSession implements AsyncDisposable {
 
   constructor(options: EngineSessionOptions) {
     this.#options = options;
-    this.#tracker = new ContainerTracker(options.client, () => void this.refresh());
+    this.#tracker = new ContainerTracker(options.client, () => void this.refresh(), options.verdicts);
     this.#reader = repeat(READ_ANYWAY_MS, (signal) => this.#readWhenDue(signal));
   }
 
@@ -218,6 +220,7 @@ export class EngineSession implements AsyncDisposable {
     this.#readNotBeforeMs = performance.now() + Math.min(gapMs, READ_GAP_MS_MAX);
 
     const uninspected = await this.#tracker.finishRead(listed, this.#options.inspectsPublishers());
+    this.#options.verdicts?.keepOnly(listed.containers);
     const unreadable = [...listed.unreadable, ...uninspected];
     const { stuck, isCurrent } = this.#tracker;
     // Read again soon: no event tells when a slow inspection has taken long enough to count as stuck.

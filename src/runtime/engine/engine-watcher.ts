@@ -8,6 +8,7 @@
 import type { Worker } from '../../lib/async/worker.ts';
 import type { Log } from '../../lib/logging/log.ts';
 import type { EngineContainer } from '../containers/containers.ts';
+import type { LabelVerdicts } from '../containers/label-verdicts.ts';
 import type { Runtime } from '../runtime.ts';
 import { runtimeOf } from '../runtimes.ts';
 import type { EngineState } from './engine.ts';
@@ -30,6 +31,7 @@ interface EngineWatcherOptions {
   /** Called after each start and end of an engine, when its networks or containers have changed, and when `isCurrent` becomes true. */
   readonly onChange: () => void;
   readonly onEvent?: (event: EngineEvent) => void;
+  readonly verdicts?: LabelVerdicts;
   /** Whether the next read should keep all labels of the inspected containers. */
   readonly keepsLabels?: () => boolean;
   /** Whether to inspect every container with a published port, for its health and stop signal. */
@@ -183,6 +185,7 @@ export class EngineWatcher implements AsyncDisposable {
     await using session: EngineSession = new EngineSession({
       client,
       runtime,
+      verdicts: this.#options.verdicts,
       keepsLabels: () => this.#options.keepsLabels?.() ?? false,
       inspectsPublishers: () => this.#options.inspectsPublishers?.() ?? false,
       isReplaced: () => this.#options.socket().path !== socket.path,

@@ -25,7 +25,7 @@ import type { AllowFromFault, LocalContainer } from './local-container.ts';
  * `io.tsflannel.allow-from`, or null.
  */
 export function identityOf(
-  { id, name, labels, inheritedLabels, hasIgnoredProject }: EngineContainer,
+  { id, name, labels, inheritedLabels, isImageGone, hasIgnoredProject }: EngineContainer,
   compose: Compose,
   label: string | null,
 ): Pick<LocalContainer, 'identity' | 'allowFromFault' | 'ignoredImageLabel'> {
@@ -49,7 +49,7 @@ export function identityOf(
     ...plain,
     identity: { ...identity, allowFrom },
     allowFromFault,
-    ...(allowFrom.join() !== written.join() && { ignoredImageLabel: 'allow-from' }),
+    ...(allowFrom.join() !== written.join() && { ignoredImageLabel: isImageGone ? 'unknown' : 'allow-from' }),
   };
 }
 

@@ -107,8 +107,11 @@ export interface LocalContainer extends Client {
   /** Its identity for a network's policy. */
   readonly identity: Omit<ContainerIdentity, 'address'>;
   readonly allowFromFault: AllowFromFault | null;
-  /** The label of its image that was ignored, because it would claim a project or permit further clients. */
-  readonly ignoredImageLabel?: 'project' | 'allow-from';
+  /**
+   * The label of its image that was ignored, because it would claim a project or permit further clients. `unknown` is an
+   * allow-from label that may be the image's.
+   */
+  readonly ignoredImageLabel?: 'project' | 'allow-from' | 'unknown';
   readonly publishesPorts: boolean;
   /** The host's ports that it publishes while it runs; left out if there are none. */
   readonly bindings?: readonly PortBinding[];

@@ -1,5 +1,7 @@
 /** The labels that a container has only from its image claim no project, and permit no further clients. */
-import { expect, test } from 'vitest';
+import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, test } from 'vitest';
 import { becomes } from '../../../support/eventually.ts';
 import { useCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
@@ -32,6 +34,10 @@ async function run(ofImage: Labels | null, own: Labels) {
     labels: { ...ofImage, ...own },
     inspection: { Image: image },
   });
+  return reader(name);
+}
+
+function reader(name: string) {
   return async () => ({
     ...a.agent.extras.services?.catalog.own?.identities.find((identity) => identity.name === name),
     isReported: (await a.problems()).some(
@@ -69,3 +75,90 @@ test.each<[string, Labels, readonly string[], boolean]>([
     await becomes('the identity', read, expect.objectContaining({ allowFrom, isReported }));
   },
 );
+
+describe('when the images are gone', () => {
+  const STRANGERS = { [ALLOW_FROM]: '/stranger, api' };
+  const file = (): string => join(a.dataDir, 'image-labels.json');
+
+  /** Runs containers that look the same, of which only the second of each pair has set its labels itself. */
+  async function runPairs() {
+    const readers = [
+      await run(STRANGERS, COMMITTED),
+      await run({}, { ...COMMITTED, ...STRANGERS }),
+      await run(COMMITTED, {}),
+      await run({}, COMMITTED),
+    ];
+    const names = (await Promise.all(readers.map((read) => read()))).map(({ name }) => name ?? '');
+    const areAsBefore = () =>
+      becomes('the identities', () => Promise.all(readers.map((read) => read())), [
+        expect.objectContaining({ allowFrom: ['api'], isReported: true }),
+        expect.objectContaining({ allowFrom: ['/stranger', 'api'], isReported: false }),
+        expect.objectContaining({ project: null, isReported: true }),
+        expect.objectContaining({ project: 'shop', isReported: false }),
+      ]);
+    await areAsBefore();
+    return { names, areAsBefore };
+  }
+
+  /** Deletes all images while no agent runs. */
+  async function restartWithoutImages(meanwhile: () => unknown): Promise<void> {
+    await a.agent.extras.services?.flushPolicies();
+    await a.stop();
+    a.docker.answers.clear();
+    await meanwhile();
+    await a.start();
+  }
+
+  test('the stored verdicts hold, also for containers that the log lacks, and beside unknown fields', async () => {
+    const { names, areAsBefore } = await runPairs();
+    await restartWithoutImages(() => {
+      const { containers } = JSON.parse(readFileSync(file(), 'utf8'));
+      const extended = containers.map((verdict: object) => ({ ...verdict, later: 1 }));
+      writeFileSync(file(), JSON.stringify({ containers: extended, later: 1 }));
+    });
+    await areAsBefore();
+
+    const running = a.docker.containers;
+    a.docker.containers = running.map((each) => ({ ...each, running: false }));
+    await a.agent.extras.engine.refresh();
+    const logged = () => a.agent.cluster.replica?.state?.identities.get(a.agent.cluster.nodeId) ?? [];
+    await becomes('the logged identities', () => logged().filter(({ name }) => names.includes(name)), []);
+    await restartWithoutImages(() => {
+      a.docker.containers = running;
+    });
+    await areAsBefore();
+  });
+
+  test('a container without a verdict, as at the upgrade, keeps what the log has', async () => {
+    const { areAsBefore } = await runPairs();
+    await restartWithoutImages(() => rmSync(file()));
+    await areAsBefore();
+  });
+
+  test("a container that was never seen keeps its project, and permits only that project's clients", async () => {
+    const read = await run(null, { ...COMMITTED, ...STRANGERS });
+    const narrowed = { project: 'shop', allowFrom: ['api'], isReported: true };
+    await becomes('the identity', read, expect.objectContaining(narrowed));
+    const isExplained = async () =>
+      (await a.problems()).some(({ text }) => text.includes(`box${images}`) && text.includes(' is gone'));
+    await becomes('whether status gives the reason', isExplained, true);
+  });
+
+  test('a failed inspection changes no verdict', async () => {
+    const { names, areAsBefore } = await runPairs();
+    const { engine } = a.agent.extras;
+    const failing = () => engine.containers.filter(({ name }) => names.includes(name));
+    for (const { id } of failing())
+      a.docker.answers.set(`/containers/${id}/json`, (response) => response.writeHead(500).end('{}'));
+    engine.noteLostEvents();
+    await becomes('the details', () => failing().map(({ details }) => details), [null, null, null, null]);
+    await areAsBefore();
+  });
+
+  test('the file goes with the last container that needs it', async () => {
+    await run({}, STRANGERS);
+    await becomes('whether the file exists', () => existsSync(file()), true);
+    for (const { name } of a.docker.running) a.docker.removeContainer(name);
+    await becomes('whether the file exists', () => existsSync(file()), false);
+  });
+});
