@@ -34,11 +34,13 @@ export const CAUSE_CODES = {
   'no-bridge-there': 'the same on the other host',
   'forwarding-here': 'IP forwarding is off for an interface of this host',
   'forwarding-there': 'the same on the other host',
-  'reverse-path': 'a host drops the packets because its return route uses another interface (rp_filter)',
+  'reverse-path':
+    'a host or the container drops the packets because its return route uses another interface (rp_filter)',
   'foreign-route':
     "another program's route diverts the packets, such as that of a Docker network in the same range",
   'no-route-here': 'this host, or the container of `--from`, has no route for the packets',
-  'no-route-there': 'the other host has no route for the replies',
+  'no-route-there':
+    'the other host or its container has no route for the replies, or the default route leads them elsewhere',
   'nobody-here': 'no container on this host has the address',
   'nobody-there': 'no container on the other host has it',
   'name-unresolved': 'the client cannot resolve the name; the text says why, if that is known',
@@ -52,7 +54,7 @@ export const CAUSE_CODES = {
   'container-paused': 'the container is paused',
   'container-unhealthy': 'the container fails its health check; `why` only adds that to another conclusion',
   'container-detached':
-    'the container is running, but its interface is detached from the bridge, is down, or has lost its address',
+    'the container is running, but its interface is detached from the bridge, is down, or has lost its address; or a sidecar has lost its network',
   'container-mac-shared':
     'the container, or that of `--from`, has the same MAC address as another on its bridge',
   'container-silent': 'the container exists, but does not reply to pings from its own host',

@@ -159,14 +159,22 @@ export const DOCKER_NETWORK_PROBLEMS = {
     fix: ({ outside }) => fixedAddressFix(outside),
   }),
   'container-gateway-elsewhere': defineForRaft({
-    title: 'A container replies through another Docker network',
+    title: "A container's default route keeps it from replying",
     severity: 'warning',
     check: 'D15',
-    examples: [{ name: 'tsflannel', containers: ['api (through shop_default)'] as readonly string[] }],
-    text: ({ name, containers }, runtime) =>
-      `Other hosts cannot reach these containers on network ${name}, because their default route is on another ${runtime.name} network: ${list(containers)}.`,
-    fix: ({ name }, runtime) =>
-      `Use a named network in place of ${name} ("tsflannel network create NAME"), which works beside other networks. Or make the other network internal${runtime.name === 'Docker' ? `, or with Docker 28 or later set "gw_priority: 1" on ${name}` : ''}.`,
+    examples: [
+      {
+        name: 'tsflannel',
+        containers: [
+          'api (through shop_default, with a strict rp_filter)',
+          'dns (through lan)',
+        ] as readonly string[],
+      },
+    ],
+    text: ({ name, containers }) =>
+      `Other hosts cannot reach these containers on network ${name}, because the replies follow a default route that does not bring them back: ${list(containers)}.`,
+    fix: ({ name }) =>
+      `Use a named network in place of ${name} ("tsflannel network create NAME"), which works beside other networks.`,
   }),
   'container-mac-shared': defineForRaft({
     title: 'Containers have the same MAC address',
