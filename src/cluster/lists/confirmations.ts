@@ -148,8 +148,8 @@ export class Confirmations {
     }
     this.#confirmed = confirmed;
     if (hasAdvanced) this.#save();
-    this.#isWaiting = [...result.values()].some(({ hasList }) => hasList);
-    this.#hasClosedAddresses = [...result.values()].some(({ addresses }) => addresses.length > 0);
+    this.#isWaiting = result.values().some(({ hasList }) => hasList);
+    this.#hasClosedAddresses = result.values().some(({ addresses }) => addresses.length > 0);
     return result;
   }
 
