@@ -80,7 +80,9 @@ export class Balancer implements Feature {
 
   get problems(): readonly Problem[] {
     const error = this.#claim.error ?? this.#writer.error ?? this.#cleaner.error;
-    return error === null ? [] : [problem('services-not-balanced', { reason: messageOf(error) })];
+    if (error === null) return [];
+    const outdated = this.#targets.outdated(this.#catalog?.services ?? []);
+    return [problem('services-not-balanced', { reason: messageOf(error), outdated })];
   }
 
   update(catalog: Catalog): void {

@@ -140,12 +140,20 @@ describe('the table', () => {
     expect([choice(), balancer.problems, await balancer.flush()]).toEqual([['dnat to 10.6.2.2'], [], true]);
   });
 
+  test('names the former replicas that it still leads to while nft refuses it', async () => {
+    await followReplicas(replica(2), replica(3));
+    bench.nftables.refuses = /tsflannel-services/;
+    await followReplicas(replica(3));
+    expect(balancer.problems).toMatchObject([{ text: expect.stringContaining('lead to 10.6.2.2, where') }]);
+  });
+
   test.each(['succeeds', 'fails'])(
     'leads to a former replica until the cleanup of conntrack %s',
     async (end) => {
       await followReplicas(replica(2), replica(3));
       const cleanup = Promise.withResolvers<void>();
       deleteConntrackEntries.mockReturnValue(cleanup.promise);
+      onTestFinished(() => cleanup.resolve());
       await followReplicas(replica(3));
       const outdated = () => targets.outdated([service(replica(3))]);
       expect([choice(), outdated()]).toEqual([['dnat to 10.6.3.2'], ['10.6.2.2']]);
