@@ -13,8 +13,7 @@ import {
 } from '../../dataplane/firewall/strict-forwarding.ts';
 import { strictProblems, usesNat } from '../../diagnose/host/strict-firewalld.ts';
 import { Worker } from '../../lib/async/worker.ts';
-import type { Exec } from '../../linux/firewall/exec.ts';
-import { RulesReader } from '../../linux/firewall/read/rules-reader.ts';
+import type { RulesReader } from '../../linux/firewall/read/rules-reader.ts';
 import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
 import type { Catalog, Feature } from '../../services/catalog/catalog.ts';
 
@@ -23,8 +22,8 @@ const SETTLE_MS = 1_000;
 
 export interface FirewalldWatchOptions {
   readonly nodeId: NodeId;
-  readonly exec: Exec;
-  readonly rules: RuleChanges;
+  readonly reader: RulesReader;
+  readonly rules: Pick<RuleChanges, 'onChange'>;
   readonly onChange: () => void;
   readonly onError: (error: unknown) => void;
 }
@@ -33,7 +32,6 @@ export class FirewalldWatch implements Feature {
   /** The setting as it was last read. It stays the same object until it changes. */
   current: StrictForwarding = NOT_STRICT;
   readonly #options: FirewalldWatchOptions;
-  readonly #reader: RulesReader;
   readonly #worker: Worker;
   readonly #unsubscribe: () => void;
   /** The latest catalog; null while nothing on this host depends on the setting. */
@@ -41,7 +39,6 @@ export class FirewalldWatch implements Feature {
 
   constructor(options: FirewalldWatchOptions) {
     this.#options = options;
-    this.#reader = new RulesReader(options.exec, options.rules);
     this.#worker = new Worker({ run: () => this.#read(), onError: options.onError });
     this.#unsubscribe = options.rules.onChange(() => {
       if (this.#catalog !== null) this.#worker.wake(SETTLE_MS);
@@ -70,7 +67,7 @@ export class FirewalldWatch implements Feature {
 
   /** Reads the setting. A table that nft cannot list counts as not strict; the firewall reports that failure. */
   async #read(): Promise<void> {
-    const table = await this.#reader.nft.table('inet', FIREWALLD_TABLE);
+    const table = await this.#options.reader.nft.table('inet', FIREWALLD_TABLE);
     const found = strictForwarding(table?.chains ?? []);
     if (isDeepStrictEqual(found, this.current)) return;
     this.current = found;

@@ -7,8 +7,7 @@ import { createGuard } from '../../lib/async/supervisor.ts';
 import { Worker } from '../../lib/async/worker.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { ipFamily } from '../../lib/net/ip.ts';
-import type { Exec } from '../../linux/firewall/exec.ts';
-import { RulesReader } from '../../linux/firewall/read/rules-reader.ts';
+import type { RulesReader } from '../../linux/firewall/read/rules-reader.ts';
 import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
 import type { KernelEvent } from '../../linux/kernel.ts';
 import type { HostKernel } from '../../linux/system.ts';
@@ -26,7 +25,8 @@ const PAUSE_MS_MAX = 7_000;
 
 export interface NatWatchOptions {
   readonly nodeId: NodeId;
-  readonly exec: Exec;
+  /** A reader that includes kube-proxy's Services. */
+  readonly reader: Pick<RulesReader, 'read'>;
   readonly rules: RuleChanges;
   readonly kernel: Pick<HostKernel, 'interfaces' | 'defaultRoutes' | 'onEvent'>;
   readonly onChange: () => void;
@@ -34,7 +34,10 @@ export interface NatWatchOptions {
 }
 
 /** Reads the host's NAT rules once. Unreadable rules count as no NAT; the firewall reports that failure. */
-export async function readHostNat(reader: RulesReader, kernel: NatWatchOptions['kernel']): Promise<HostNat> {
+export async function readHostNat(
+  reader: NatWatchOptions['reader'],
+  kernel: NatWatchOptions['kernel'],
+): Promise<HostNat> {
   return readRules(reader, await readNetwork(kernel), []);
 }
 
@@ -50,7 +53,7 @@ function mayChangeNetwork(event: KernelEvent): boolean {
 }
 
 async function readRules(
-  reader: RulesReader,
+  reader: NatWatchOptions['reader'],
   network: NatNetwork,
   published: readonly PortRange[],
 ): Promise<HostNat> {
@@ -67,7 +70,6 @@ export class NatWatch implements Feature {
   current: HostNat = NO_NAT;
   readonly #options: NatWatchOptions;
   readonly #guard = createGuard();
-  readonly #reader: RulesReader;
   readonly #worker: Worker;
   readonly #unsubscribes: readonly (() => void)[];
   /**
@@ -85,7 +87,6 @@ export class NatWatch implements Feature {
 
   constructor(options: NatWatchOptions) {
     this.#options = options;
-    this.#reader = new RulesReader(options.exec, options.rules).withServices();
     this.#worker = new Worker({ run: () => this.#read(), onError: options.onError });
     this.#unsubscribes = [
       options.rules.onChange(() => this.#guard(() => this.#readSoon())),
@@ -122,7 +123,7 @@ export class NatWatch implements Feature {
    * Reads the NAT rules now, even on a host that is neither an entry nor a target. Leaves `current` alone.
    */
   readOnce(): Promise<HostNat> {
-    return readHostNat(this.#reader, this.#options.kernel);
+    return readHostNat(this.#options.reader, this.#options.kernel);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -166,7 +167,7 @@ export class NatWatch implements Feature {
       const network = published && (await readNetwork(this.#options.kernel));
       // Skip reading the rules if nothing has changed. Most kernel events only renew an address.
       if (isDeepStrictEqual([inputs, network], [this.#inputs, this.#network])) return this.current;
-      const nat = published && network ? await readRules(this.#reader, network, published) : NO_NAT;
+      const nat = published && network ? await readRules(this.#options.reader, network, published) : NO_NAT;
       this.#inputs = inputs;
       this.#network = network;
       return nat;

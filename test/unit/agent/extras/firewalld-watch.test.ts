@@ -5,6 +5,7 @@ import { FirewalldWatch } from '../../../../src/agent/extras/firewalld-watch.ts'
 import { serviceRejection } from '../../../../src/diagnose/host/strict-firewalld.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
+import { RulesReader } from '../../../../src/linux/firewall/read/rules-reader.ts';
 import type { Catalog } from '../../../../src/services/catalog/catalog.ts';
 import { FakeNftables } from '../../../support/in-process/fake-nftables.ts';
 import { node } from '../../../support/samples/cluster-state.ts';
@@ -49,7 +50,8 @@ function start(catalog: Catalog) {
     return { code: 0, stdout: `table inet firewalld {\n${blocks.join('\n')}\n}\n`, stderr: '' };
   });
   const rules = new FakeNftables();
-  const watch = new FirewalldWatch({ nodeId: node(1), exec, rules, onChange: vi.fn(), onError: vi.fn() });
+  const reader = new RulesReader(exec, rules);
+  const watch = new FirewalldWatch({ nodeId: node(1), reader, rules, onChange: vi.fn(), onError: vi.fn() });
   onTestFinished(() => watch[Symbol.asyncDispose]());
   watch.update(catalog);
   return {

@@ -1,7 +1,6 @@
 /** When the NAT rules of other programs are read again. */
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { RulesReader } from '../../../../src/linux/firewall/read/rules-reader.ts';
 import { NatWatch } from '../../../../src/services/ports/nat-watch.ts';
 import { FakeNftables } from '../../../support/in-process/fake-nftables.ts';
 import { FakeHostKernel } from '../../../support/in-process/host-kernel.ts';
@@ -27,14 +26,14 @@ function entryHost(
   const rules = new FakeNftables();
   const kernel = new FakeHostKernel(toIp('10.99.1.11'), toIp('10.99.1.1'));
   const catalog = catalogWith(clusterWith('80', 'all', [2]).log.state, []);
-  const read = vi.spyOn(RulesReader.prototype, 'read').mockImplementation(async () => {
+  const read = vi.fn(async () => {
     duringRead(rules, () => watch.update(catalog));
     await new Promise((resolve) => setTimeout(resolve, READ_MS));
     return parseRuleset('', [['*nat', ':PREROUTING ACCEPT', RULE].join('\n')]);
   });
   const watch = new NatWatch({
     nodeId: node(1),
-    exec: () => expect.unreachable(),
+    reader: { read },
     rules,
     kernel,
     onChange: () => undefined,
@@ -44,7 +43,6 @@ function entryHost(
     const closed = watch[Symbol.asyncDispose]();
     await vi.advanceTimersByTimeAsync(READ_MS);
     await closed;
-    read.mockRestore();
     vi.useRealTimers();
   });
   watch.update(catalog);
