@@ -6,10 +6,13 @@
  * The sets have MACs. Unlike an address, a MAC does not pass to the next container, except with Docker before 28. Their
  * elements are no part of the table's description, because they must not wait for a pass of the firewall.
  */
+
+import { BRIDGE_PREFIX } from '../../../../cluster/state/networks/named-network.ts';
 import { type Cidr, cidrContains } from '../../../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily } from '../../../../lib/net/ip.ts';
 import type { Mac } from '../../../../lib/net/mac.ts';
 import { FAMILY_WORDS, growingSet, type SetLookup } from '../../../../linux/firewall/nft/nft-text.ts';
+import type { LocalBridges } from '../config.ts';
 import { ANY_BRIDGE } from '../networks/bridge-filter.ts';
 import { LOCAL_BRIDGES_CHAIN } from './local-bridges.ts';
 
@@ -63,10 +66,11 @@ export function alsoSharedContents(
  * Exempts a container's shared address from the reverse path check. It holds only on the runtime's own bridges, so that a
  * machine on a LAN gains nothing by the MAC, and a named network stays isolated.
  */
-export function sharedSourceLookup(family: Family): SetLookup {
+export function sharedSourceLookup(family: Family, bridges: LocalBridges | undefined): SetLookup {
   const { ip, type } = FAMILY_WORDS[family];
+  const notNamed = bridges?.prefixes.includes(BRIDGE_PREFIX) ? ` iifname != ${ANY_BRIDGE}` : '';
   return {
     set: growingSet(SHARED_SOURCES_SET, `ether_addr . ${type}`, []),
-    rule: `ether saddr . ${ip} saddr @${SHARED_SOURCES_SET} iifname != ${ANY_BRIDGE} jump ${LOCAL_BRIDGES_CHAIN}`,
+    rule: `ether saddr . ${ip} saddr @${SHARED_SOURCES_SET}${notNamed} jump ${LOCAL_BRIDGES_CHAIN}`,
   };
 }

@@ -107,7 +107,7 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
     hashSet('tsf-members', type, memberAddresses(family)),
     ...(family.natAddresses ? [hashSet('tsf-nat-addresses', type, family.natAddresses)] : []),
     ...lookups.map((lookup) => lookup.set),
-    ...(checksSources ? [sharedSourceLookup(f).set] : []),
+    ...(checksSources ? [sharedSourceLookup(f, config.localBridges).set] : []),
     ...clamping(config.clamps, f).sets,
     ...(family.clearTextPeers ? [hashSet('tsf-direct-peers', type, family.clearTextPeers)] : []),
     ...(former.length > 0 ? [intervalSet('tsf-former-subnets', type, former)] : []),
@@ -170,7 +170,7 @@ function preroutingChain(context: Context, lookups: readonly SetLookup[], bridge
     ...agentProbeJumps(context),
     ...knownSources(context, lookups),
     ...bridged.prerouting,
-    sharedSourceLookup(context.f).rule,
+    sharedSourceLookup(context.f, context.config.localBridges).rule,
     ...forgedSources(context),
   ]);
 }
