@@ -1,16 +1,12 @@
-/** Tells the firewall which interfaces the shared network's containers have on other networks, and checks their replies. */
+/** Tells the firewall which interfaces the shared network's containers have on other networks. */
 import { otherInterfaces } from '../../dataplane/firewall/rules/main/also-shared.ts';
 import { isNetworkBridge } from '../../dataplane/firewall/rules/networks/bridge-filter.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { type NetworkRole, StartingContainers } from '../../runtime/containers/starting-containers.ts';
 import { containerNetwork, isOnLease } from '../../runtime/networks/problems.ts';
 import type { ExtraContext, Hooks } from './extra.ts';
-import { ReplyRouteWatch } from './reply-routes.ts';
 
-export function followOtherInterfaces(context: ExtraContext): Hooks {
-  const { network, resources, parts } = context;
-  const { engine } = context.extras;
-  const replies = parts.add(new ReplyRouteWatch(context));
+export function followOtherInterfaces({ network, extras: { engine }, resources }: ExtraContext): Hooks {
   const subnets = (): readonly Cidr[] => {
     const own = containerNetwork(network.dataPlane.snapshot);
     return [...(own?.leases ?? []), ...(own?.draining ?? [])];
@@ -45,7 +41,6 @@ export function followOtherInterfaces(context: ExtraContext): Hooks {
     onLeases: update,
     onEngine: () => {
       starting.noteRead();
-      replies.wake();
       return update();
     },
     onEngineEvent: async (event) => (await starting.noteEvent(event)) && update(),

@@ -36,8 +36,7 @@ export class ReplyRouteWatch extends PeriodicCheck {
   #earlierDrops: ReadonlyMap<string, number> = new Map();
 
   constructor(agent: LocalParts) {
-    // A bug here is reported and retried. It must not end the agent, as one in the tracking of containers does.
-    super({ intervalMs: CHECK_MS, onError: () => undefined });
+    super({ intervalMs: CHECK_MS });
     this.#agent = agent;
     this.wake();
   }
