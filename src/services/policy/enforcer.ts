@@ -24,7 +24,7 @@ import { awaitsConfirmation } from '../catalog/unconfirmed.ts';
 import { POLICY_TABLE } from './attempt-record.ts';
 import { COLLECT_MS } from './attempt-sets.ts';
 import { type Bindings, readBindings } from './bindings.ts';
-import { ContainerPorts } from './container-ports.ts';
+import type { ContainerPorts } from './container-ports.ts';
 import { DenialKeeper } from './denial-keeper.ts';
 import {
   allPolicyNetworks,
@@ -39,9 +39,9 @@ import type { ReuseGuard } from './reuse/reuse-guard.ts';
 
 export interface EnforcerOptions {
   readonly tables: Pick<NftTables, 'claim' | 'deleteElements'>;
-  readonly system: Pick<System, 'findBridgePorts' | 'broadcastArp' | 'readExpiringElements'>;
-  /** The search that it shares with the guard; by default it has its own. */
-  readonly search?: ContainerPorts;
+  readonly system: Pick<System, 'broadcastArp' | 'readExpiringElements'>;
+  /** The search that it shares with the guard. */
+  readonly search: ContainerPorts;
   /** Supplies the owners' ports, which go into the same `bridge` table. */
   readonly guard: Pick<ReuseGuard, 'ports' | 'error' | 'flush'>;
   readonly denialFile: string;
@@ -86,7 +86,7 @@ export class Enforcer implements Feature {
   constructor({ tables, system, search, guard, denialFile, log }: EnforcerOptions) {
     this.#guard = guard;
     this.#system = system;
-    this.#search = search ?? new ContainerPorts(system);
+    this.#search = search;
     this.#log = log;
     // One transaction for both families, so that an address never has one container's port and another's permissions.
     this.#tables = new FrameTables(tables.claim(POLICY_TABLE, ['ip', 'bridge']));

@@ -25,6 +25,7 @@ import { Balancer } from '../../../src/services/addresses/balancer.ts';
 import { TableTargets } from '../../../src/services/addresses/table-targets.ts';
 import type { Catalog, Feature } from '../../../src/services/catalog/catalog.ts';
 import { NameService } from '../../../src/services/dns/name-service.ts';
+import { ContainerPorts } from '../../../src/services/policy/container-ports.ts';
 import { EgressKeeper } from '../../../src/services/policy/egress/egress-keeper.ts';
 import { Enforcer } from '../../../src/services/policy/enforcer.ts';
 import { Forwarder } from '../../../src/services/ports/forwarder.ts';
@@ -154,6 +155,7 @@ function createWriter(name: TableName, tables: NftTables): Writer {
     return new Enforcer({
       tables,
       system: LINUX,
+      search: new ContainerPorts(LINUX),
       guard: { ports: new Map(), error: null, flush: async () => undefined },
       log,
       denialFile: join(directory, 'denials'),

@@ -309,10 +309,11 @@ function blockOf(tables: Tables, key: string, name: string): Block {
   return block;
 }
 
-/** The kernel's key for `SOURCE . DESTINATION . PROTOCOL . PORT`, whose parts are padded to four bytes. */
+/** The kernel's key for `SOURCE . DESTINATION . PROTOCOL . PORT` or a beginning of that, whose parts are padded to four bytes. */
 function keyOf(element: string): Buffer {
-  const [from = '', to = '', protocol, port] = element.split(' . ');
-  const addresses = [from, to].map((ip) => ipToBytes(toIp(ip)));
+  const parts = element.split(' . ');
+  const [protocol, port] = parts.slice(2);
+  const addresses = parts.slice(0, 2).map((ip) => ipToBytes(toIp(ip)));
   if (protocol === undefined) return Buffer.concat(addresses);
   const rest = Buffer.alloc(8);
   rest.writeUInt8(Number(protocol), 0);

@@ -28,6 +28,7 @@ test.each([
     await using feature = new Feature({
       tables,
       system: Object(),
+      search: Object(),
       targets: new TableTargets([], () => undefined),
       halfClose: { raise: async () => undefined, restore: async () => undefined },
       guard: { ports: new Map(), error: null, flush: async () => undefined },
