@@ -283,7 +283,7 @@ export const PEER_PROBLEMS = {
     severity: 'warning',
     isAdvisory: true,
     check: 'D06',
-    examples: [{}] as readonly { readonly confirmOn?: string }[],
+    examples: [{}, { confirmOn: 'db-1' }] as readonly { readonly confirmOn?: string }[],
     text: () => 'Container traffic travels between public addresses without encryption.',
     fix: ({ confirmOn }, terms) => {
       if (isKubernetes(terms))

@@ -112,9 +112,7 @@ export const RESTRICTION_PROBLEMS = {
     title: 'Label of an image is ignored',
     severity: 'warning',
     check: 'D24',
-    examples: causesOf(IMAGE_LABELS)
-      .slice(0, 2)
-      .map((label) => ({ label, containers })),
+    examples: causesOf(IMAGE_LABELS).map((label) => ({ label, containers })),
     text: (facts) => `The image of ${list(facts.containers)} ${IMAGE_LABELS[facts.label].effect}.`,
     fix: ({ label }) => IMAGE_LABELS[label].fix,
   }),
