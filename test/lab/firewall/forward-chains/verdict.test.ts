@@ -40,7 +40,7 @@ const RELEASE = process.env['TSFLANNEL_TEST_RELEASE'];
 /** Where some traffic passes, a host that this release calls healthy must stay so. */
 const REFERENCE = OLDEST_SUPPORTED;
 
-/** The chains on which a release was wrong. */
+/** The chains on which a release, or this test, was wrong. */
 const KNOWN: readonly Chain[] = [
   { tool: 'nft', policy: 'drop', rules: [ESTABLISHED, { protocols: ['tcp'], verdict: 'accept' }] },
   { tool: 'nft', policy: 'drop', rules: [ESTABLISHED, PINGS] },
@@ -48,6 +48,14 @@ const KNOWN: readonly Chain[] = [
     tool: 'nft',
     policy: 'drop',
     rules: [ESTABLISHED, { src: 'set', protocols: ['tcp', 'udp', 'icmp'], verdict: 'accept' }],
+  },
+  {
+    tool: 'nft',
+    policy: 'drop',
+    rules: [
+      { src: 'container', protocols: ['tcp'], verdict: 'accept' },
+      { dst: 'container', protocols: ['tcp'], verdict: 'accept' },
+    ],
   },
 ];
 
@@ -62,6 +70,8 @@ interface Trial {
 let examined: Agent;
 let peers: readonly Agent[];
 let local: Container;
+/** A second container of the examined host, which no rule names. */
+let neighbour: Container;
 let remotes: readonly Container[];
 const builds: ReleasedBuild[] = [];
 const trials: Trial[] = [];
@@ -83,7 +93,8 @@ useLab(async (lab) => {
   const box = await containers(lab, cluster.agents);
   local = box('a');
   remotes = [box('b'), box('d')];
-  await Promise.all([local, ...remotes].map(serve));
+  neighbour = await examined.container(lab, 1);
+  await Promise.all([local, neighbour, ...remotes].map(serve));
   await shell([siteOf(4), siteOf(6)].map(ipsetScript).join('\n'));
   if (RELEASE !== undefined) await restartWith(RELEASE);
   await directPaths(cluster.agents);
@@ -155,7 +166,12 @@ async function awaitOpenTraffic(family: Family): Promise<void> {
 function examine(chain: Chain, family: Family): Promise<Trial> {
   return under(chain, family, async () => {
     flushConntrack(examined.host);
-    const [attempts, errors] = await Promise.all([tryTraffic(local, remotes, family), errorsOf(family)]);
+    // A chain that admits one container may cut off all others of its host.
+    const namesContainer = chain.rules.some(({ src, dst }) => [src, dst].includes('container'));
+    const locals = namesContainer ? [local, neighbour] : [local];
+    const trying = Promise.all(locals.map((each) => tryTraffic(each, remotes, family)));
+    const [ofLocals, errors] = await Promise.all([trying, errorsOf(family)]);
+    const attempts = ofLocals.flat();
     const unnamed = unnamedPorts(chain);
     const isOpen = attempts.every(
       ({ port, hasPassed }) => hasPassed || (port !== null && !unnamed.includes(port)),

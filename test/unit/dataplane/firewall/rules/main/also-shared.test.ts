@@ -2,6 +2,7 @@ import { expect, test } from 'vitest';
 import {
   alsoSharedContents,
   otherInterfaces,
+  sharedSourceLookup,
 } from '../../../../../../src/dataplane/firewall/rules/main/also-shared.ts';
 import { toCidr } from '../../../../../../src/lib/net/cidr.ts';
 import { type Family, toIp } from '../../../../../../src/lib/net/ip.ts';
@@ -38,4 +39,9 @@ test('a container on two private networks does not pass, although its neighbour 
     ['02:00:00:00:00:11'],
     ['02:00:00:00:00:11 . 10.5.1.10'],
   ]);
+});
+
+test("a shared source passes on no named network's bridge, although that is a local one", () => {
+  const bridges = { names: ['docker0'], prefixes: ['br-', 'tsfl-'], exceptions: [] };
+  expect(sharedSourceLookup(4, bridges).rule).toContain('iifname != "tsfl-*" jump');
 });
