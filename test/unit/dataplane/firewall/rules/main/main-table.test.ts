@@ -47,7 +47,7 @@ describe('the nftables table', () => {
       	chain tsf-prerouting {
       		type filter hook prerouting priority raw - 10; policy accept;
       		ip saddr != 10.5.0.0/16 accept
-      		ether saddr . ip saddr @tsf-also-shared-sources iifname != "tsfl-*" jump tsf-local-bridges
+      		ether saddr . ip saddr @tsf-also-shared-sources jump tsf-local-bridges
       		iifname "eth0" drop
       		fib saddr . iif oif 0 drop
       	}
@@ -197,7 +197,7 @@ describe('dual-stack firewall rules', () => {
       		ip saddr != 10.5.0.0/16 accept
       		iifname . ether saddr . ip saddr & 255.255.255.0 @tsf-sources-24 accept
       		iifname . ip saddr & 255.255.255.0 @tsf-sources-of-any-mac-24 accept
-      		ether saddr . ip saddr @tsf-also-shared-sources iifname != "tsfl-*" jump tsf-local-bridges
+      		ether saddr . ip saddr @tsf-also-shared-sources jump tsf-local-bridges
       		iifname { "eth0", "flannel.1", "wg0" } drop
       		fib saddr . iif oif 0 drop
       	}
@@ -328,7 +328,7 @@ describe('dual-stack firewall rules', () => {
       		ip6 saddr != fd00:5::/32 accept
       		iifname . ether saddr . ip6 saddr & ffff:ffff:ffff:ffff:: @tsf-sources-64 accept
       		icmpv6 type { nd-router-solicit, nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert } accept
-      		ether saddr . ip6 saddr @tsf-also-shared-sources iifname != "tsfl-*" jump tsf-local-bridges
+      		ether saddr . ip6 saddr @tsf-also-shared-sources jump tsf-local-bridges
       		iifname { "eth0", "flannel-v6.1" } drop
       		fib saddr . iif oif 0 drop
       	}
