@@ -51,10 +51,14 @@ export function buildCatalog(inputs: CatalogInputs, previous?: Catalog): Catalog
   const { state, isCaughtUp, settings, local } = inputs;
   const announced = announcedHosts(inputs);
   const sharing = sharingOf(inputs, previous);
-  const own = local && ownList(inputs, local, announced, sharing, previous?.own ?? undefined);
-  const ownFields = { ...own, ...localPreference(local ?? NONE) };
-
   const hostsBefore = new Map(previous?.hosts.map((host) => [host.nodeId, host]));
+  const others = announced.filter(({ isOwn }) => !isOwn);
+  const wholeBefore = previous?.own ? hostsBefore.get(inputs.nodeId) : undefined;
+  const whole = local && ownList(inputs, local, others, sharing, wholeBefore);
+  // Only other hosts wait for an address to be bound and open. This host's clients reach a container at once.
+  const own = whole && reuseList(previous?.own ?? undefined, forOtherHosts(whole, inputs, others));
+  const ownFields = { ...whole, ...localPreference(local ?? NONE) };
+
   const hosts = reuse(
     previous?.hosts,
     announced.map((host) =>
@@ -104,9 +108,9 @@ function sharingOf({ nodeId, state, settings, local }: CatalogInputs, previous?:
 }
 
 function ownList(
-  { nodeId, state, settings, undelivered = NONE, closed = new Set(), unbound = new Set() }: CatalogInputs,
+  { nodeId, state, settings, undelivered = NONE }: CatalogInputs,
   local: readonly LocalContainer[],
-  hosts: readonly CatalogHost[],
+  others: readonly CatalogHost[],
   sharing: Sharing | null,
   previous: HostList | undefined,
 ): HostList {
@@ -115,14 +119,20 @@ function ownList(
   const roomBytes = identityRoom(state?.identities ?? new Map(), nodeId);
   const identities = localIdentities(local, settings.networks.named, roomBytes, before.identities);
   const publications = localPublications({ nodeId, ports: settings.ports?.list ?? NONE, local, undelivered });
-  const others = hosts.filter(({ isOwn }) => !isOwn);
   const networks = settings.networks.named.map(({ id }) => id);
   const names = settings.hasDns && {
     containers: published(local),
     ownedNames: ownedNamesOf(before.ownedNames, local, others, networks),
   };
-  const list = { ...EMPTY_LIST, ...names, groups, identities, publications };
-  return reuseList(previous, withheld(withoutAddresses(list, unbound), closed, others));
+  return reuseList(previous, { ...EMPTY_LIST, ...names, groups, identities, publications });
+}
+
+function forOtherHosts(
+  whole: HostList,
+  { closed = new Set(), unbound = new Set() }: CatalogInputs,
+  others: readonly CatalogHost[],
+): HostList {
+  return withheld(withoutAddresses(whole, unbound), closed, others);
 }
 
 function reuseList(before: HostList | undefined, list: HostList): HostList {

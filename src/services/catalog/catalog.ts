@@ -32,7 +32,7 @@ export interface Catalog {
   readonly own: HostList | null;
   /** The local containers whose labels are shared with proxies; null before the labels have been read. */
   readonly sharing: Sharing | null;
-  /** All members, this host among them. */
+  /** All members. This host has its whole list here, also what `own` still withholds from the others. */
   readonly hosts: readonly CatalogHost[];
   readonly services: readonly Service[];
   /**

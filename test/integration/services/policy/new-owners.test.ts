@@ -49,6 +49,9 @@ const both = (...names: readonly string[]) => [names, names];
 test('a new container is announced after its port is bound, and the others stay announced meanwhile', async () => {
   const { finish } = await runWithSlowNft('site');
   expect(announced()).toEqual(both('old'));
+  // Its own host's clients, and the container itself, need no binding.
+  const own = a.agent.extras.services?.catalog.hosts.find(({ isOwn }) => isOwn);
+  expect(own?.containers.map(({ names }) => names[0])).toEqual(['old', 'site']);
   finish();
   await becomes('the announced containers', announced, both('old', 'site'));
 });
