@@ -132,7 +132,13 @@ export class Side implements AsyncDisposable {
 
   /** Resolves when the agent has dealt with all changes so far. */
   async resync(): Promise<void> {
+    await this.agent.ask('catchUp', { scope: 'host' });
     await this.agent.ask('resync', {});
+    // The address of a restarted container is held until the agent has seen that its owner is back.
+    await until(`the address of ${WEB.name} is open`, async () => {
+      const holds = await runTool(this.agent.host, 'nft list ruleset inet');
+      return !holds.split(/[\s,]+/).some((word) => WEB.addresses.some((address) => address === word));
+    });
   }
 
   /**
