@@ -79,7 +79,7 @@ export interface System {
 
   // The firewall
   readonly exec: Exec;
-  /** Reads all rules anew for each call. A running agent follows them with its firewall's reader instead. */
+  /** Reads all rules again for each call. A running agent follows them with its firewall's reader instead. */
   readonly firewallRules: RulesReader;
   readonly openNftSession: (onFailure: (reason: string) => void) => Public<NftSession>;
   readonly openRulesetWatch: () => RuleChanges;

@@ -139,7 +139,7 @@ export interface Launcher {
 export interface TeardownOptions extends Directories {
   /** Whether the data directory is deleted, too. */
   readonly purge: boolean;
-  /** Set if the host has just left its cluster for good, although its data directory stays. */
+  /** Set if the host has just left its cluster permanently, although its data directory stays. */
   readonly hasLeft?: boolean;
   /** Set if the program is about to be removed, so that messages do not suggest tsflannel commands. */
   readonly isUninstalling?: true;

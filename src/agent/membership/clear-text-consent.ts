@@ -21,7 +21,7 @@ export class ClearTextConsent {
     return this.#isInDoubt;
   }
 
-  /** Ends the doubt for good. Rejects with the system's error if setup.json cannot be written. */
+  /** Ends the doubt permanently. Rejects with the system's error if setup.json cannot be written. */
   async confirm(): Promise<void> {
     await this.#reading;
     if (this.#isInDoubt) await recordExplicitChoice(this.#dataDir);

@@ -162,7 +162,7 @@ export class Balancer implements Feature {
       if (this.#destinations.size === 0) return;
       await this.#system.deleteConntrackEntries((entry) => isStranded(this.#destinations, entry), signal);
     } finally {
-      // Go on after a failure too, or a kernel without conntrack's netlink interface would keep addresses closed for good.
+      // Go on after a failure too, or a kernel without conntrack's netlink interface would never open those addresses.
       if (this.#uncleanTable !== null && this.#uncleanTable <= table) this.#uncleanTable = null;
       if (!signal.aborted) this.#targets.forgetBefore(this.#uncleanTable === null ? this.#table : table);
     }

@@ -86,7 +86,7 @@ describe('a backend on public addresses', () => {
     await vps.reports(CODE);
   });
 
-  test('is confirmed for good by the advised command, even if that host has become a learner', async () => {
+  test('is confirmed permanently by the advised command, even if that host has become a learner', async () => {
     for (const agent of [office, desk]) await agent.join(await vps.createToken(), [vps.host.address]);
     for (const name of ['spare', 'office', 'desk']) await vps.json(['member', 'promote', name]);
     await vps.json(['member', 'demote', 'vps']);

@@ -121,5 +121,5 @@ export function isForeignTable({ name }: TableInfo): boolean {
   return !isOwnTable(name) && !name.startsWith(SCOPE_TABLE);
 }
 
-/** Reads the rules of this host anew for each call, tsflannel's among them. */
+/** Reads the rules of this host again for each call, tsflannel's among them. */
 export const HOST_RULES: RulesReader = new RulesReader(exec, null, { index: HOST_TABLES });

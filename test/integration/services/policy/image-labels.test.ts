@@ -77,14 +77,14 @@ test.each<[string, Labels, readonly string[], boolean]>([
 );
 
 describe('when the images are gone', () => {
-  const STRANGERS = { [ALLOW_FROM]: '/stranger, api' };
+  const FOREIGN_CLIENTS = { [ALLOW_FROM]: '/intruder, api' };
   const file = (): string => join(a.dataDir, 'image-labels.json');
 
   /** Runs containers that look the same, of which only the second of each pair has set its labels itself. */
   async function runPairs() {
     const readers = [
-      await run(STRANGERS, COMMITTED),
-      await run({}, { ...COMMITTED, ...STRANGERS }),
+      await run(FOREIGN_CLIENTS, COMMITTED),
+      await run({}, { ...COMMITTED, ...FOREIGN_CLIENTS }),
       await run(COMMITTED, {}),
       await run({}, COMMITTED),
     ];
@@ -92,7 +92,7 @@ describe('when the images are gone', () => {
     const areAsBefore = () =>
       becomes('the identities', () => Promise.all(readers.map((read) => read())), [
         expect.objectContaining({ allowFrom: ['api'], isReported: true }),
-        expect.objectContaining({ allowFrom: ['/stranger', 'api'], isReported: false }),
+        expect.objectContaining({ allowFrom: ['/intruder', 'api'], isReported: false }),
         expect.objectContaining({ project: null, isReported: true }),
         expect.objectContaining({ project: 'shop', isReported: false }),
       ]);
@@ -136,7 +136,7 @@ describe('when the images are gone', () => {
   });
 
   test("a container that was never seen keeps its project, and permits only that project's clients", async () => {
-    const read = await run(null, { ...COMMITTED, ...STRANGERS });
+    const read = await run(null, { ...COMMITTED, ...FOREIGN_CLIENTS });
     const narrowed = { project: 'shop', allowFrom: ['api'], isReported: true };
     await becomes('the identity', read, expect.objectContaining(narrowed));
     const isExplained = async () =>
@@ -156,7 +156,7 @@ describe('when the images are gone', () => {
   });
 
   test('the file goes with the last container that needs it', async () => {
-    await run({}, STRANGERS);
+    await run({}, FOREIGN_CLIENTS);
     await becomes('whether the file exists', () => existsSync(file()), true);
     for (const { name } of a.docker.running) a.docker.removeContainer(name);
     await becomes('whether the file exists', () => existsSync(file()), false);

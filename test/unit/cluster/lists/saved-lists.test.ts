@@ -83,7 +83,7 @@ describe('the saved lists', () => {
   });
 });
 
-test("a voter's offer from before the owner's restart is passed over, but not for good, in case the clock went back", () => {
+test("a voter's offer from before the owner's restart is passed over, but only for a while, in case the clock went back", () => {
   vi.useFakeTimers();
   const earlier = newRun();
   vi.advanceTimersByTime(1);
