@@ -45,7 +45,8 @@ export function confirmsReleases(run: string): boolean {
 
 /** Whether one run began before another, by their host's clock. False if either does not say. */
 export function beganBefore(run: string, other: string): boolean {
-  const [start, otherStart] = [run, other].map((each) => RUN_WITH_START.exec(each)?.[1]);
+  const start = RUN_WITH_START.exec(run)?.[1];
+  const otherStart = RUN_WITH_START.exec(other)?.[1];
   return start !== undefined && otherStart !== undefined && start < otherStart;
 }
 

@@ -12,7 +12,8 @@ export function jhash(bytes: Uint8Array, seed: number): number {
     ((bytes[at + 2] ?? 0) << 16) |
     ((bytes[at + 3] ?? 0) << 24);
   let a = (0xdead_beef + bytes.length + seed) | 0;
-  let [b, c] = [a, a];
+  let b = a;
+  let c = a;
   // Each step changes one word, and then passes the roles of the three words on.
   for (let at = 0; at < bytes.length; at += BLOCK_BYTES) {
     if (at > 0) for (const bits of MIX_ROTATIONS) [a, b, c] = [b, (c + b) | 0, (a - c) ^ rotated(c, bits)];

@@ -23,7 +23,8 @@ export function readSeenMacs(system: SetReader, subnets: readonly Cidr[]): Reado
 
   const sets = new Map<string, ReadonlyMap<Ip, readonly Mac[]>>();
   const seenFrom = (subnet: Cidr): readonly Mac[] => {
-    const [f, length] = [cidrFamily(subnet), cidrLength(subnet)];
+    const f = cidrFamily(subnet);
+    const length = cidrLength(subnet);
     return sets.getOrInsertComputed(`${f}/${length}`, () => read(f, length)).get(cidrBase(subnet)) ?? [];
   };
   return new Map(subnets.map((subnet) => [subnet, seenFrom(subnet)]));

@@ -72,7 +72,8 @@ function watchLookups(
   base: string,
 ): readonly SetLookup[] {
   const accept = sourceLookup(`tsf-watched-of-any-mac-${length}`, sources, f, base);
-  const [name, type] = [seenMacsSet(length), `ether_addr . ${FAMILY_WORDS[f].type}`];
+  const name = seenMacsSet(length);
+  const type = `ether_addr . ${FAMILY_WORDS[f].type}`;
   const record = {
     set: expiringSet(name, type, SEEN_MACS_MAX, `timeout ${SEEN_MAC_SECONDS}s`),
     rule: `iifname . ${base} @${accept.set.name} update @${name} { ether saddr . ${base} }`,
