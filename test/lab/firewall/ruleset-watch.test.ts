@@ -3,12 +3,12 @@
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { afterAll, describe, expect, test, vi } from 'vitest';
+import { afterAll, describe, expect, test } from 'vitest';
 import { FastPath } from '../../../src/dataplane/fast-path/fast-path.ts';
 import type { Outcome } from '../../../src/linux/firewall/outcome.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { LINUX } from '../../../src/linux/system.ts';
-import { eventually } from '../../support/eventually.ts';
+import { eventually, until } from '../../support/eventually.ts';
 import { inNamespace } from '../../support/lab/in-namespace.ts';
 import type { Host } from '../../support/lab/lab.ts';
 import {
@@ -144,13 +144,16 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
   }, async (context) => {
     const other = inNamespace(host.netns, () => RulesetWatch.open());
     context.onTestFinished(() => other.close());
-    const reported = vi.fn();
-    other.onChange(reported);
+    // Not a mock, whose calls Vitest would clear when the other variant starts a test.
+    let isReported = false;
+    other.onChange(() => {
+      isReported = true;
+    });
     // The change is synchronous, so that no poll comes between it and the fingerprint.
     const rule = '--wait -A INPUT -s 192.0.2.2 -j DROP'.split(' ');
     inNamespace(host.netns, () => execFileSync(join(host.tools, `iptables-${variant}`), rule));
     other.hostState();
-    await eventually('the report', () => reported.mock.calls[0]);
+    await until('the change is reported', () => isReported);
   });
 
   test('the ruleset generation increases by one per transaction, regardless of its size', {
