@@ -2,6 +2,7 @@
  * A container on host a has its default route on a private bridge, and is on the shared network too. Host b is on a's LAN,
  * d is behind VXLAN, and c is a machine in `AllowedSources`.
  */
+import { once } from 'node:events';
 import { describe, expect, test } from 'vitest';
 import { type DockerContainer, ENGINES, type Engine, startEngine } from '../support/docker/docker-engine.ts';
 import { until } from '../support/eventually.ts';
@@ -17,7 +18,7 @@ import {
 import { connectPair, Echo } from '../support/lab/echo.ts';
 import type { Container } from '../support/lab/lab.ts';
 import type { Namespace } from '../support/lab/namespace.ts';
-import { ARRIVES_MS, arrives, isBlocked, listen, seenAs } from '../support/lab/sockets.ts';
+import { ARRIVES_MS, arrives, bind, isBlocked, listen, seenAs } from '../support/lab/sockets.ts';
 import { useLab } from '../support/lab/use-lab.ts';
 
 const VARIANTS = [
@@ -29,6 +30,13 @@ const VARIANTS = [
 /** Docker takes the default route from the first dual-stack network by name. */
 const PRIVATE = 'app_default';
 const GATEWAYS = ['172.30.0.1', 'fd00:30::1'];
+const ANY_ADDRESSES = ['0.0.0.0', '::'];
+
+/** A UDP server on port 5300 that leaves the source of its replies to the kernel. */
+async function echoServer(namespace: Namespace, anyAddress: string) {
+  const server = await bind(namespace, anyAddress, 5_300);
+  return server.on('message', (data, { port, address }) => server.send(data, port, address));
+}
 
 describe.each(VARIANTS)('on $shared, with Docker $engine.version, fast path $hasFastPath', (variant) => {
   let hosts: Hosts;
@@ -56,8 +64,7 @@ describe.each(VARIANTS)('on $shared, with Docker $engine.version, fast path $has
     await docker(`network connect ${variant.shared} both`);
     await docker('start both');
     both = await engine.container('both');
-    const format = `{{with .NetworkSettings.Networks.${variant.shared}}}{{.IPAddress}},{{.GlobalIPv6Address}}{{end}}`;
-    addresses = (await engine.docker(['inspect', '--format', format, 'both'])).trim().split(',');
+    addresses = await sharedAddresses('both');
     await listen(both.namespace);
 
     remote = [await agent('b').container(lab), await agent('d').container(lab)];
@@ -70,6 +77,11 @@ describe.each(VARIANTS)('on $shared, with Docker $engine.version, fast path $has
 
   function docker(line: string): Promise<string> {
     return engine.docker(line.split(' '));
+  }
+
+  async function sharedAddresses(container: string): Promise<readonly string[]> {
+    const format = `{{with .NetworkSettings.Networks.${variant.shared}}}{{.IPAddress}},{{.GlobalIPv6Address}}{{end}}`;
+    return (await engine.docker(['inspect', '--format', format, container])).trim().split(',');
   }
 
   /** For each family, whether a datagram with the shared address of `both` gets from `from` to a container of host b. */
@@ -105,6 +117,53 @@ describe.each(VARIANTS)('on $shared, with Docker $engine.version, fast path $has
     for (const address of addresses) {
       for (const client of [b, c, d]) expect(await seenAs(client, address)).not.toBe('');
       expect(await isBlocked(router, address)).toBe(true);
+    }
+  });
+
+  test('a UDP server on all addresses replies from the shared one, also beside a second server on its port', async () => {
+    await docker(`create -it --name twin --network ${PRIVATE} busybox`);
+    await docker(`network connect ${variant.shared} twin`);
+    await docker('start twin');
+    const twin = await engine.container('twin');
+    const twinAddresses = await sharedAddresses('twin');
+    const clients = [...remote, hosts.b, hosts.c];
+    await listen(twin.namespace);
+    for (const client of clients) {
+      for (const address of twinAddresses)
+        await until('the second server is reached', async () => !(await isBlocked(client, address)));
+    }
+
+    for (const [at, anyAddress] of ANY_ADDRESSES.entries()) {
+      await using first = await echoServer(both.namespace, anyAddress);
+      await using second = await echoServer(twin.namespace, anyAddress);
+      const servers = [addresses[at], twinAddresses[at]];
+      for (const from of clients) {
+        await using client = await bind(from, anyAddress, 0);
+        const senders: string[] = [];
+        client.on('message', (_, { address }) => senders.push(address));
+        // Often enough for the fast path to take the flow.
+        for (let round = 1; round <= 20; round++) {
+          client.send('request', first.address().port, servers[0]);
+          client.send('request', second.address().port, servers[1]);
+          await until('both have replied', () => senders.length === 2 * round);
+        }
+        expect(new Set(senders)).toEqual(new Set(servers));
+      }
+    }
+    await docker('rm --force twin');
+  });
+
+  test('a connected UDP socket in it gets its replies', async () => {
+    for (const to of remote) {
+      for (const [at, anyAddress] of ANY_ADDRESSES.entries()) {
+        await using server = await echoServer(to, anyAddress);
+        await using client = await bind(both.namespace, anyAddress, 0);
+        client.connect(server.address().port, to.addresses[at]);
+        await once(client, 'connect');
+        const replies: string[] = [];
+        client.on('message', (data) => replies.push(String(data))).send('request');
+        await until('the reply has come', () => replies.includes('request'));
+      }
     }
   });
 

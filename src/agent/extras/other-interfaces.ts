@@ -34,7 +34,7 @@ export function followOtherInterfaces({ network, extras: { engine }, resources }
         running.map(({ endpoints }) => endpoints),
         subnets(),
       ),
-      ...starting.macs.map((mac) => ({ mac, shared: [] })),
+      ...starting.macs.map((mac) => ({ mac, addresses: [], shared: [] })),
     ]);
   };
   return {

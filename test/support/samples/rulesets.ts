@@ -194,6 +194,7 @@ const NEEDS: TableNeeds = {
 
 const OTHER_INTERFACES = [20, 21].map((n) => ({
   mac: mac(n),
+  addresses: [toIp(`172.18.0.${n}`), toIp(`fd00:18::${n}`)],
   shared: [toIp(`10.5.1.${n}`), toIp(`fd05:0:0:1::${n}`)],
 }));
 

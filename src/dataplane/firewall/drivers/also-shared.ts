@@ -1,12 +1,7 @@
 /** Fills the sets that admit the shared network's containers from their other bridges. */
 import { FAMILIES, type Family } from '../../../lib/net/ip.ts';
 import type { TableClaim } from '../../../linux/firewall/nft/nft-tables.ts';
-import {
-  ALSO_SHARED_SET,
-  alsoSharedContents,
-  type OtherInterface,
-  SHARED_SOURCES_SET,
-} from '../rules/main/also-shared.ts';
+import { ALSO_SHARED_SETS, alsoSharedContents, type OtherInterface } from '../rules/main/also-shared.ts';
 
 export class AlsoShared {
   readonly #mainTable: (family: Family) => TableClaim;
@@ -20,9 +15,8 @@ export class AlsoShared {
   async inherit(): Promise<void> {
     for (const claim of FAMILIES.map(this.#mainTable)) {
       const earlier = await claim.inspect();
-      const sets = [ALSO_SHARED_SET, SHARED_SOURCES_SET] as const;
       if (!this.#isKnown)
-        await claim.fill(Object.fromEntries(sets.map((set) => [set, earlier.elements(set)])));
+        await claim.fill(Object.fromEntries(ALSO_SHARED_SETS.map((set) => [set, earlier.elements(set)])));
     }
   }
 

@@ -20,6 +20,16 @@ import { LOCAL_BRIDGES_CHAIN } from './local-bridges.ts';
 export const ALSO_SHARED_SET = 'tsf-also-shared';
 /** Each of those MACs, with the shared address that it may use as its source. */
 export const SHARED_SOURCES_SET = 'tsf-also-shared-sources';
+/** Those shared addresses by themselves. */
+export const SHARED_ADDRESSES_SET = 'tsf-also-shared-addresses';
+/** Maps each of those MACs and its private address to its shared address, and the other way round. */
+export const OTHER_SOURCE_MAP = 'tsf-other-source';
+export const ALSO_SHARED_SETS = [
+  ALSO_SHARED_SET,
+  SHARED_SOURCES_SET,
+  SHARED_ADDRESSES_SET,
+  OTHER_SOURCE_MAP,
+] as const;
 
 export interface ContainerInterface {
   readonly addresses: readonly Ip[];
@@ -29,6 +39,7 @@ export interface ContainerInterface {
 /** An interface that a container of the shared network has on another network. */
 export interface OtherInterface {
   readonly mac: Mac;
+  readonly addresses: readonly Ip[];
   /** The container's addresses on the shared network. */
   readonly shared: readonly Ip[];
 }
@@ -43,22 +54,36 @@ export function otherInterfaces(
     const shared = interfaces.flatMap(({ addresses }) => addresses.filter(isShared));
     if (shared.length === 0) return [];
     return interfaces.flatMap(({ mac, addresses }) =>
-      mac && addresses.length > 0 && !addresses.some(isShared) ? { mac, shared } : [],
+      mac && addresses.length > 0 && !addresses.some(isShared) ? { mac, addresses, shared } : [],
     );
   });
 }
 
-/** The elements of both sets in the table of one family. */
+/** The elements of the sets in the table of one family. */
 export function alsoSharedContents(
   interfaces: readonly OtherInterface[],
   family: Family,
-): Record<typeof ALSO_SHARED_SET | typeof SHARED_SOURCES_SET, readonly string[]> {
+): Record<(typeof ALSO_SHARED_SETS)[number], readonly string[]> {
+  const isOfFamily = (ip: Ip): boolean => ipFamily(ip) === family;
   const sources = interfaces.flatMap(({ mac, shared }) =>
-    shared.filter((ip) => ipFamily(ip) === family).map((ip) => `${mac} . ${ip}`),
+    shared.filter(isOfFamily).map((ip) => `${mac} . ${ip}`),
   );
+  const sharedAddresses = new Set<Ip>();
+  const otherSource = new Map<string, Ip>();
+  for (const { mac, addresses, shared } of interfaces) {
+    const privateIp = addresses.find(isOfFamily);
+    const sharedIp = shared.find(isOfFamily);
+    if (privateIp === undefined || sharedIp === undefined) continue;
+    // Users can give several interfaces one MAC, and nft would refuse the whole table for a key with two values.
+    if (otherSource.has(`${mac} . ${privateIp}`) || otherSource.has(`${mac} . ${sharedIp}`)) continue;
+    otherSource.set(`${mac} . ${privateIp}`, sharedIp).set(`${mac} . ${sharedIp}`, privateIp);
+    sharedAddresses.add(sharedIp);
+  }
   return {
     [ALSO_SHARED_SET]: [...new Set(interfaces.map(({ mac }) => mac))].sort(),
     [SHARED_SOURCES_SET]: [...new Set(sources)].sort(),
+    [SHARED_ADDRESSES_SET]: [...sharedAddresses].sort(),
+    [OTHER_SOURCE_MAP]: Array.from(otherSource, ([key, ip]) => `${key} : ${ip}`).sort(),
   };
 }
 

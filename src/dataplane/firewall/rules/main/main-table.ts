@@ -63,6 +63,7 @@ import {
   subnetMatch,
 } from './table-context.ts';
 import { tunnelNatChain, tunnelRechecks } from './tunnel-nat.ts';
+import { NO_UDP_REPLIES, type UdpReplies, udpReplies } from './udp-replies.ts';
 
 const NEIGHBOUR_DISCOVERY =
   'icmpv6 type { nd-router-solicit, nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert } accept';
@@ -123,27 +124,29 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
   const ingress = ingressFilter(context, filters);
   const gateway = filters.gateway ? gatewayFilter(context, filters.gateway) : NO_GATEWAY_FILTER;
   const tagging = requestTagging(context);
+  const udp = needs.forbidsRewriting ? NO_UDP_REPLIES : udpReplies(context);
 
   const chains = [
     ...bridged.chains,
     ...agentProbeChain(context, lookups),
+    ...udp.chains,
     checksSources
-      ? preroutingChain(context, lookups, bridged)
+      ? preroutingChain(context, lookups, bridged, udp)
       : baseChain('tsf-prerouting', PREROUTING.sources, agentProbeJumps(context)),
     ...marksChain(context, needs.acceptMark),
     ...inputChain(context, needs, bridged),
     ...(checksSources ? [localBridgesChain(config.localBridges)] : []),
     ...ingress.chains,
     ...gateway.chains,
-    ...forwardChains(context, ingress, gateway, bridged, tagging),
+    ...forwardChains(context, ingress, gateway, bridged, tagging, udp),
     ...tunnelNatChain(family),
-    config.flannelRules ? encryptedSourcesChain(context) : postroutingChain(context, bridged),
+    config.flannelRules ? encryptedSourcesChain(context) : postroutingChain(context, bridged, udp),
     ...(needs.lacksIptablesNat ? flannelNatChain(context) : []),
     ...clearTextChain(context, bridged),
   ];
   return {
     family: ip,
-    sets: [...sets, ...bridged.sets, ...tagging.sets, ...ingress.sets, ...gateway.sets],
+    sets: [...sets, ...bridged.sets, ...tagging.sets, ...udp.sets, ...ingress.sets, ...gateway.sets],
     chains,
     rechecks: [...ingress.rechecks, ...tunnelRechecks(family)],
   };
@@ -153,7 +156,12 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
  * Drops packets with a forged source. Every packet of a container passes this chain on both hosts, so the accepts come
  * first, the cheapest in front.
  */
-function preroutingChain(context: Context, lookups: readonly SetLookup[], bridged: Exemption): Chain {
+function preroutingChain(
+  context: Context,
+  lookups: readonly SetLookup[],
+  bridged: Exemption,
+  udp: UdpReplies,
+): Chain {
   const { family, ip } = context;
   const bridge = containerBridge(context);
   return baseChain('tsf-prerouting', PREROUTING.sources, [
@@ -168,6 +176,7 @@ function preroutingChain(context: Context, lookups: readonly SetLookup[], bridge
     ),
     ...forgedAllowedSources(context),
     ...agentProbeJumps(context),
+    ...udp.prerouting,
     ...knownSources(context, lookups),
     ...bridged.prerouting,
     sharedSourceLookup(context.f, context.config.localBridges).rule,
@@ -293,12 +302,14 @@ function forwardChains(
   gateway: GatewayFilter,
   bridged: Exemption,
   tagging: RequestTagging,
+  udp: UdpReplies,
 ): readonly Chain[] {
   const clamps = clamping(context.config.clamps, context.f).rules;
   const first = [
     ...bridged.routed,
     ...(clamps.length > 0 ? ['tcp flags syn / syn,rst jump tsf-clamp'] : []),
     ...tagging.jumps,
+    ...udp.forward,
   ];
   // The gateway filter alone is not worth a base chain that every packet passes.
   if (first.length === 0 && ingress.rules.length === 0) return [];
@@ -374,7 +385,7 @@ function ingressFilter(context: Context, { filterSubnet, openBridges }: TableNee
   };
 }
 
-function postroutingChain(context: Context, bridged: Exemption): Chain {
+function postroutingChain(context: Context, bridged: Exemption, udp: UdpReplies): Chain {
   const { config, family, ip, f } = context;
   const parts = networkParts(context);
   const { network, subnet } = family;
@@ -387,6 +398,7 @@ function postroutingChain(context: Context, bridged: Exemption): Chain {
     `${ip} saddr ${from} ${ip} daddr != ${network} ${ip} daddr != ${MULTICAST[f]} masquerade${random}`;
   const rules = [
     ...bridged.postrouting,
+    ...udp.postrouting,
     // A container that reaches itself through a port it published needs Docker's masquerade.
     ...containerSubnets(family).map((own) => `${ip} saddr ${own} ${ip} daddr ${own} return`),
     ...kubeProxyRules(context, random),

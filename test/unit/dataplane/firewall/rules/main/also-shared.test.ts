@@ -10,15 +10,21 @@ import type { Mac } from '../../../../../../src/lib/net/mac.ts';
 
 const SUBNETS = ['10.5.1.0/24', '10.5.9.0/24', 'fd05:0:0:1::/64'].map(toCidr);
 
-/** The elements of the two sets. Each interface is given as its addresses, whose last two digits end its MAC too. */
-function elements(family: Family, ...containers: readonly (readonly string[])[]): unknown {
+/** The elements of all sets. Each interface is given as its addresses, whose last two digits end its MAC too. */
+function contents(family: Family, ...containers: readonly (readonly string[])[]) {
   const interfaces = containers.map((container) =>
     container.map((text) => ({
       addresses: text.split(' ').map(toIp),
       mac: `02:00:00:00:00:${text.slice(-2)}` as Mac,
     })),
   );
-  return Object.values(alsoSharedContents(otherInterfaces(interfaces, SUBNETS), family));
+  return alsoSharedContents(otherInterfaces(interfaces, SUBNETS), family);
+}
+
+/** The permitted MACs, and the permitted pairs of a MAC and a source. */
+function elements(family: Family, ...containers: readonly (readonly string[])[]): unknown {
+  const all = contents(family, ...containers);
+  return [all['tsf-also-shared'], all['tsf-also-shared-sources']];
 }
 
 test('a container on the shared network may send from each private network, also with its shared address', () => {
@@ -39,6 +45,15 @@ test('a container on two private networks does not pass, although its neighbour 
     ['02:00:00:00:00:11'],
     ['02:00:00:00:00:11 . 10.5.1.10'],
   ]);
+});
+
+test('each swap of a source has one value and can be undone, also if two interfaces have one MAC', () => {
+  const container = ['10.5.1.10 fd05:0:0:1::10', '172.18.0.11', '172.19.0.11'];
+  expect(contents(4, container)['tsf-other-source']).toEqual([
+    '02:00:00:00:00:11 . 10.5.1.10 : 172.18.0.11',
+    '02:00:00:00:00:11 . 172.18.0.11 : 10.5.1.10',
+  ]);
+  expect(contents(6, container)).toMatchObject({ 'tsf-other-source': [], 'tsf-also-shared-addresses': [] });
 });
 
 test("a shared source passes on no named network's bridge, although that is a local one", () => {
