@@ -154,8 +154,10 @@ describe.each(VARIANTS)('on $shared, with Docker $engine.version, fast path $has
   });
 
   test('a connected UDP socket in it gets its replies', async () => {
+    // Before version 27, Docker does not masquerade a private network's IPv6.
+    const families = Number.parseInt(variant.engine.version, 10) < 27 ? ['0.0.0.0'] : ANY_ADDRESSES;
     for (const to of remote) {
-      for (const [at, anyAddress] of ANY_ADDRESSES.entries()) {
+      for (const [at, anyAddress] of families.entries()) {
         await using server = await echoServer(to, anyAddress);
         await using client = await bind(both.namespace, anyAddress, 0);
         client.connect(server.address().port, to.addresses[at]);
