@@ -5,6 +5,7 @@
 import { once } from 'node:events';
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, describe, expect, test } from 'vitest';
+import { Random } from '../../raft/sim/random.ts';
 import { DNS_TTL_SECONDS } from '../../src/config/domain.ts';
 import { mapLimited } from '../../src/lib/async/map-limited.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
@@ -22,6 +23,7 @@ import { exchange } from '../support/lab/rolling-upgrade.ts';
 import { arrives, bind, DROPPED_MS, happens, open } from '../support/lab/sockets.ts';
 import { useLab } from '../support/lab/use-lab.ts';
 import { unpackReleasedBuild } from '../support/releases/build.ts';
+import { SEED } from '../support/seed.ts';
 
 const released = await unpackReleasedBuild('2.0.0');
 afterAll(() => released[Symbol.asyncDispose]());
@@ -357,6 +359,48 @@ describe.each(VARIANTS)('on the networks shop and $shared, with Docker $engine.v
     await allAreReached();
   });
 
+  test('a rollback and an upgrade lose no request while jobs run and a replica is redeployed', async () => {
+    const labels = ['project=shop', 'service=front', 'container-number=1', 'oneoff=False']
+      .map((label) => `com.docker.compose.${label}`)
+      .concat('io.tsflannel.service=front');
+    const options = [
+      '--name=replica',
+      '--network=shop',
+      '--health-cmd=wget -qO- 127.0.0.1',
+      '--health-interval=200ms',
+      ...labels.map((label) => `--label=${label}`),
+    ];
+    // The replica ignores the signal, so it serves until the end of its stop timeout.
+    const deploy = async (): Promise<void> => {
+      const command = ['sh', '-c', 'echo -n replica >/index.html; exec httpd -f'];
+      await docker.docker(['run', '--detach', '--stop-timeout=5', ...options, 'busybox', ...command]);
+      await isReached('replica', client, [front]);
+    };
+    const retire = async (): Promise<void> => {
+      for (const verb of ['stop', 'rm']) await docker.docker([verb, 'replica']);
+    };
+    const runJob = () => docker.docker(['run', '--rm', '--network=shop', 'busybox', 'true']);
+    const roll = async (): Promise<void> => {
+      for (const program of [released.executable, executable()]) {
+        for (const agent of [c, b, a]) {
+          await Promise.all([exchange(agent, program), runJob()]);
+          await retire();
+          await deploy();
+        }
+      }
+    };
+
+    await deploy();
+    const [shared] = await addressesOf('site');
+    const seen = await responsesDuring(
+      () => [responder(client, front, 10_000), responder(farClient, shared, 10_000)],
+      roll(),
+    );
+    await retire();
+    await hasNoHolds();
+    expect([...seen].sort()).toEqual(['replica', 'site']);
+  }, 600_000);
+
   test('a frozen learner is refused, although the voter has the list', async () => {
     await swapWhileFrozen(c, farClient, client);
   });
@@ -416,11 +460,12 @@ describe.each(VARIANTS)('on the networks shop and $shared, with Docker $engine.v
     await becomes('the number of listed containers', async () => (await listed()).length, BURST);
 
     const outcomes = new Set<string>();
+    const random = new Random(SEED);
     let isOver = false;
     const load = async (): Promise<void> => {
       while (!isOver) {
         const requests = (await listed()).map(async ({ name, address }) => {
-          await delay(Math.random() * DNS_TTL_SECONDS * 1_000);
+          await delay(random.next() * DNS_TTL_SECONDS * 1_000);
           const response = await responder(client, address, 5_000);
           if (/^(first|second)-/.test(response))
             outcomes.add(response === name ? 'right' : `${response} for ${name}`);
