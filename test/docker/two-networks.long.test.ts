@@ -154,8 +154,8 @@ describe.each(VARIANTS)('on $shared, with Docker $engine.version, fast path $has
   });
 
   test('a connected UDP socket in it gets its replies', async () => {
-    // Before version 27, Docker does not masquerade a private network's IPv6.
-    const families = Number.parseInt(variant.engine.version, 10) < 27 ? ['0.0.0.0'] : ANY_ADDRESSES;
+    // The older engines do not masquerade a private network's IPv6, which Docker does from version 27 on.
+    const families = variant.engine !== ENGINES.at(-1) ? ['0.0.0.0'] : ANY_ADDRESSES;
     for (const to of remote) {
       for (const [at, anyAddress] of families.entries()) {
         await using server = await echoServer(to, anyAddress);
