@@ -373,7 +373,7 @@ const CHECK = '"tsflannel config validate FILE" checks a configuration without c
 const BACKEND = 'error decoding Backend property of config';
 
 /**
- * The fields of `Backend`. Without that key the type is host-gw, whereas flannel defaults to udp. In a `Backend`
+ * The fields of `Backend`. Without that key the type is host-gw, whereas flannel defaults to vxlan. In a `Backend`
  * without `Type` the type is the empty string, as in flannel.
  */
 function backendFields(backend: unknown): FlannelFields {

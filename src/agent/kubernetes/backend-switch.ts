@@ -12,7 +12,7 @@ import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { FAMILIES, parseIp } from '../../lib/net/ip.ts';
 import type { Link, LinkAddress } from '../../lib/net/link.ts';
 import { ADDRESS_KEYS, isAnnotatedByFlannel } from './annotations.ts';
-import { backendTypeOf } from './net-conf.ts';
+import { backendTypeOf, type DefaultBackend } from './net-conf.ts';
 import type { Annotations, KubeNode } from './node-object.ts';
 
 const ACCEPT_CLEAR_TEXT =
@@ -107,6 +107,15 @@ export function backendMismatch(
   if (other === undefined) return null;
   const names = others.map((node) => node.name).sort();
   return problem('backend-mismatch', { own, other, names });
+}
+
+/**
+ * The default backend that more Nodes announce; host-gw in a tie. The majority counts, so that the Node of a machine
+ * that is long gone does not switch a cluster.
+ */
+export function prevailingBackend(nodes: readonly KubeNode[]): DefaultBackend {
+  const { vxlan = [], 'host-gw': hostGw = [] } = Object.groupBy(nodes.filter(isAnnotated), backendOf);
+  return vxlan.length > hostGw.length ? 'vxlan' : 'host-gw';
 }
 
 function isAnnotated({ annotations }: KubeNode): boolean {

@@ -1,5 +1,6 @@
 /** flannel's net-conf.json in Kubernetes, where the controller manager hands out the subnets. Pure. */
 import type { Lease } from '../../cluster/state/leases/lease.ts';
+import { FlannelFields } from '../../config/flannel-json.ts';
 import { CONFIG_BYTES_MAX } from '../../config/limits.ts';
 import {
   type NetworkConfig,
@@ -14,10 +15,26 @@ import { fieldsOf, parseJsonBytes, unlessMalformed } from '../../lib/text/strict
 
 const RANGE_KEY = /^(IPv6)?Subnet(Len|Min|Max)$/i;
 
-/** Parses net-conf.json. Ignores SubnetLen, SubnetMin and SubnetMax, even if they are invalid, as flannel does in this mode. */
-export function parseNetConf(text: string): NetworkConfigResult {
-  const fields = unlessMalformed(() => withoutRange(parseJsonBytes(Buffer.from(text), CONFIG_BYTES_MAX)));
-  return parseNetworkConfig(fields === undefined ? text : JSON.stringify(fields), 'kubernetes');
+/** The backends that a net-conf.json without `Backend` can mean: flannel's default from 0.29 on, and tsflannel's. */
+export type DefaultBackend = 'vxlan' | 'host-gw';
+
+/**
+ * Parses net-conf.json, with `backend` as its `Backend` if that is given. Ignores SubnetLen, SubnetMin and SubnetMax,
+ * even if they are invalid, as flannel does in this mode.
+ */
+export function parseNetConf(text: string, backend?: DefaultBackend): NetworkConfigResult {
+  const fields = readFields(text);
+  const explicit = fields && { ...fields, ...(backend && { Backend: { Type: backend } }) };
+  return parseNetworkConfig(explicit === undefined ? text : JSON.stringify(explicit), 'kubernetes');
+}
+
+/** Whether a valid net-conf.json has the key `Backend`. */
+export function namesBackend(text: string): boolean {
+  return new FlannelFields(readFields(text) ?? null, 'net-conf.json').raw('Backend') !== undefined;
+}
+
+function readFields(text: string): object | undefined {
+  return unlessMalformed(() => withoutRange(parseJsonBytes(Buffer.from(text), CONFIG_BYTES_MAX)));
 }
 
 /**

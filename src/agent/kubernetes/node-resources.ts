@@ -22,8 +22,9 @@ import { readRequiredFile } from './api/access.ts';
 import { ApiClient } from './api/client.ts';
 import { readKubeconfig } from './api/kubeconfig.ts';
 import { readServiceAccount } from './api/service-account.ts';
+import { type BackendSearch, findDefaultBackend } from './default-backend.ts';
 import { proxyVariable } from './ignored-settings.ts';
-import { parseNetConf } from './net-conf.ts';
+import { backendTypeOf, type DefaultBackend, namesBackend, parseNetConf } from './net-conf.ts';
 import { NodeCache, reusableLeases } from './node-cache.ts';
 import { NodeCni, requireNoRaftCni } from './node-cni.ts';
 import { findNodeName } from './node-name.ts';
@@ -52,12 +53,12 @@ export interface NodeResources extends NetworkResources {
 /** Reads the node's settings and opens its resources. Adds all that has to be closed to `cleanup`. Throws TsflannelError. */
 export async function openNodeResources(
   system: System,
-  { runDir, flags, log }: StartOptions,
+  { runDir, flags, log, timeoutMs }: StartOptions,
   settings: KubeSettings,
   cleanup: Cleanup,
 ): Promise<NodeResources> {
-  const { apiUrl, kubeconfigFile, cniDir } = settings;
-  const config = await readNetConf(settings.netConfigPath, log);
+  const { apiUrl, kubeconfigFile, cniDir, annotationPrefix } = settings;
+  const netConf = await readNetConf(settings.netConfigPath, log);
   const client = await ApiClient.open(() =>
     kubeconfigFile === null ? readServiceAccount(system, apiUrl) : readKubeconfig(kubeconfigFile, apiUrl),
   );
@@ -70,6 +71,14 @@ export async function openNodeResources(
   const record = await file.read();
   const name = await findNodeName(system.environment, client, record?.name ?? null, log);
   const nodeId = nodeIdOfName(name);
+  const config = await withBackend(netConf, {
+    client,
+    annotationPrefix,
+    log,
+    last: record?.leases ? defaultBackendOf(record.leases.config) : null,
+    // flannel's DaemonSet may have no readiness probe, and then only an exit stops its rollout.
+    timeoutMs: settings.keepsFlannelCni ? timeoutMs : null,
+  });
   const leases = reusableLeases(record, name, config, settings);
   const cache = new NodeCache(file, { ...record, formatVersion: 1, name, nodeId, cniDir, leases });
 
@@ -146,10 +155,26 @@ function warnOfProxy({ environment }: System, server: string, log: Log): void {
   });
 }
 
-async function readNetConf(path: string, log: Log): Promise<NetworkConfig> {
+interface NetConf {
+  readonly text: string;
+  readonly config: NetworkConfig;
+}
+
+async function readNetConf(path: string, log: Log): Promise<NetConf> {
   const fix = 'Mount the ConfigMap with net-conf.json there, or name the file with --net-config-path.';
-  const result = parseNetConf(await readRequiredFile(path, fix));
+  const text = await readRequiredFile(path, fix);
+  const result = parseNetConf(text);
   if (!result.ok) throw new TsflannelError({ ...result.refusal, text: `${path}: ${result.refusal.text}` });
-  for (const { text } of result.warnings) log.warn('input-ignored', `${path}: ${text}`);
-  return result.config;
+  for (const warning of result.warnings) log.warn('input-ignored', `${path}: ${warning.text}`);
+  return { text, config: result.config };
+}
+
+/** The configuration, with the Nodes' backend if it leaves that open. Encrypted Nodes announce wireguard with either. */
+async function withBackend({ text, config }: NetConf, search: BackendSearch): Promise<NetworkConfig> {
+  if (namesBackend(text) || config.Encryption !== undefined) return config;
+  return orThrow(parseNetConf(text, await findDefaultBackend(search))).config;
+}
+
+function defaultBackendOf(config: NetworkConfig): DefaultBackend {
+  return backendTypeOf(config) === 'vxlan' ? 'vxlan' : 'host-gw';
 }

@@ -66,14 +66,16 @@ function read(entries: readonly Entry[]): FlannelNetwork {
 
 /**
  * The configuration with a `Backend`, because tsflannel would read a missing one as host-gw. flannel's default is vxlan
- * from 0.29 on, and udp before, whose leases name no backend. So the leases decide.
+ * from 0.29 on, and udp before, whose leases name no backend. So the leases decide. Without leases no host has to stay
+ * reachable, and vxlan is right for both: it is also the nearest backend to udp.
  */
 function withBackend({ key, value }: Entry, leases: readonly Entry[]): Entry {
   if (readValue(key, value, (fields) => fields.raw('Backend')) !== undefined) return { key, value };
   const types = leases.map((lease) =>
     readValue(lease.key, lease.value, (fields) => fields.text('BackendType', '')),
   );
-  const Backend = { Type: types.includes('vxlan') ? 'vxlan' : 'udp' };
+  const isVxlan = types.length === 0 || types.includes('vxlan');
+  const Backend = { Type: isVxlan ? 'vxlan' : (types.find((type) => type !== '') ?? 'udp') };
   return { key, value: JSON.stringify(Object.assign({}, parseJson(value, key), { Backend })) };
 }
 

@@ -175,10 +175,14 @@ test("hosts of flannel's wireguard backend are imported with their keys, unless 
   });
 });
 
-test('a network without a backend is imported as vxlan if its leases say so', () => {
-  const dump = parseFlannelDump(oneLease('10.5.11.0-24', VXLAN, '{"Network":"10.5.0.0/16"}'));
-  expect(dump).toMatchObject({
-    backend: 'vxlan',
-    config: '{"Network":"10.5.0.0/16","Backend":{"Type":"vxlan"}}',
+test.each([
+  ['vxlan', 'its leases say so', [VXLAN]],
+  ['host-gw', 'its leases say so', ['{"PublicIP":"10.99.1.11","BackendType":"host-gw"}']],
+  ['vxlan', 'it has no leases', []],
+])('a network without a backend is imported as %s if %s', (backend, _, leases) => {
+  const entries = leases.map((lease) => ['/n/subnets/10.5.11.0-24', lease] as const);
+  expect(parseFlannelDump(plain([['/n/config', '{"Network":"10.5.0.0/16"}'], ...entries]))).toMatchObject({
+    backend,
+    config: `{"Network":"10.5.0.0/16","Backend":{"Type":"${backend}"}}`,
   });
 });
