@@ -2,7 +2,7 @@
  * The short message that `status` prints for a missing quorum. `doctor` and `--json` list the alternative fixes.
  * Pure.
  */
-import { isPathUp, type Problem, reachesNobody, type Status } from '../status.ts';
+import { isPathSound, isPathUp, type Problem, reachesNobody, type Status } from '../status.ts';
 import { list, plural } from './definition.ts';
 
 type Cluster = Pick<Status, 'raft' | 'peers' | 'problems'>;
@@ -62,7 +62,7 @@ function effectOn({ peers, problems }: Cluster): string {
   const cutOff = problems.flatMap(({ code, peers = [] }) => (code === 'peer-down' ? peers : []));
   if (cutOff.length > 0) return `Containers cannot reach ${list(cutOff)}, and the cluster cannot be changed.`;
 
-  const arePathsUp = peers.every(({ path, gone }) => gone || isPathUp(path));
+  const arePathsUp = peers.every((peer) => peer.gone || isPathSound(peer));
   const errors = problems.filter(({ severity }) => severity === 'error');
   return arePathsUp && errors.every(({ code, explainedBy = code }) => explainedBy === 'no-quorum')
     ? 'Running containers stay connected, but the cluster cannot be changed.'

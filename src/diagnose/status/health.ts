@@ -6,7 +6,7 @@ import { OUTSIDE_HOSTS } from '../../api/problems/restored-hosts.ts';
 import { KUBERNETES_TERMS } from '../../api/problems/runtime-terms.ts';
 import {
   type Health,
-  isPathUp,
+  isPathSound,
   type NodeRef,
   type PeerStatus,
   type Problem,
@@ -156,7 +156,7 @@ function quorumProblems(agent: AgentState): Problem[] {
   const missing = raft.missingVoters.filter((voter) => !excused.includes(voter));
   const facts = { voters: raft.voters, missing: missing.map(({ name }) => name) };
   if (raft.leader === null) return [problem('no-quorum', facts)];
-  const areHostsUp = missing.every(({ id }) => peers.some((peer) => peer.id === id && isPathUp(peer.path)));
+  const areHostsUp = missing.every(({ id }) => peers.some((peer) => peer.id === id && isPathSound(peer)));
   return facts.missing.length === 0 ? [] : [problem('voter-missing', { ...facts, areHostsUp })];
 }
 

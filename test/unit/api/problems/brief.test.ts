@@ -105,8 +105,10 @@ describe('without a quorum', () => {
   test('containers are said to stay connected only if nothing speaks against it', () => {
     const stopped = withoutVoters([up('b'), up('c')]);
     const unverified = withoutVoters([up('b'), { ...up('c'), path: 'unproven' }]);
+    const failing = withoutVoters([up('b'), { ...up('c'), loss: 0.02 }]);
     const problems = [problem('forwarding-off', { sysctl: 'net.ipv4.ip_forward', cutsOff: true })];
 
+    expect(shown(failing)[0]?.text).not.toContain('stay connected');
     expect(shown(stopped)[0]?.text).toContain('stay connected');
     expect(shown(unverified)[0]?.text).not.toContain('stay connected');
     expect(shown({ ...stopped, problems })[0]?.text).not.toContain('stay connected');

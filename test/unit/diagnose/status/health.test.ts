@@ -167,6 +167,11 @@ test('a missing voter whose host still forwards is reported as a stopped agent',
   ]);
 });
 
+test('a missing voter whose path has begun to lose probes is not said to forward', () => {
+  const state = { ...healthy, raft: { ...raft, missingVoters: [peer] }, peers: [{ ...peer, loss: 0.02 }] };
+  expect(assess(state).problems).toMatchObject([{ fix: expect.stringMatching(/^Start the agent/) }]);
+});
+
 describe('a drained voter that is off', () => {
   const missing = { ...raft, missingVoters: [{ id: downPeer.id, name: downPeer.name }] };
   const state: AgentState = { ...healthy, raft: missing, peers: [{ ...downPeer, drained: true }] };
