@@ -14,8 +14,9 @@ import type {
 } from '../api/answers.ts';
 import { isExcused } from '../api/answers.ts';
 import type { NetworkEntry } from '../api/networks.ts';
+import { quorumSummary } from '../api/problems/quorum-summary.ts';
 import { relayInUse } from '../api/relayed.ts';
-import type { Health, PathState, PeerStatus, Problem } from '../api/status.ts';
+import type { Health, PathState, PeerStatus, Problem, Status } from '../api/status.ts';
 import type { Restrictions } from '../config/restrictions.ts';
 import { groupBy } from '../lib/collections/group-by.ts';
 import { type Fault, findFaults, isolatedHost } from './faults.ts';
@@ -110,9 +111,13 @@ export interface NetworkView {
   readonly leases: readonly LeaseView[];
   readonly names: NamesView;
   readonly events: readonly EventView[];
+  /** A text that changes with the configuration and with the options of the named networks. */
+  readonly settings: string;
+  /** How long a path may still count as working after it has failed. */
+  readonly deadPathMs: number;
 }
 
-export interface NetworkAnswers {
+export interface NetworkAnswers extends Pick<NetworkView, 'settings' | 'deadPathMs'> {
   readonly network: NetworkStatus;
   readonly health: Health;
   readonly problems: readonly ProblemView[];
@@ -134,7 +139,7 @@ export function networkView(answers: NetworkAnswers): NetworkView {
   const own = hosts.find(({ id }) => id === here)?.status?.raft;
   const reports = hosts.map(({ name, status, reason, drained, gone }) => ({
     name,
-    problems: status?.problems ?? (reason === 'old' || drained || gone ? [] : null),
+    problems: status ? withQuorumStep(status) : reason === 'old' || drained || gone ? [] : null,
   }));
   const views = hosts.map((host) => hostView(host, at, excused));
   const isIsolated = isolatedHost(reports) !== undefined;
@@ -161,7 +166,19 @@ export function networkView(answers: NetworkAnswers): NetworkView {
     })),
     names: findNames(answers.names, ''),
     events: latestEvents(answers),
+    settings: answers.settings,
+    deadPathMs: answers.deadPathMs,
   };
+}
+
+/**
+ * A host's problems, with only the first step for a missing quorum. The full advice ends with a recovery, which is wrong
+ * for a host that has yet to find that it is cut off.
+ */
+function withQuorumStep(status: Status): readonly Problem[] {
+  return status.problems.map((each) =>
+    each.code === 'no-quorum' ? { ...each, fix: quorumSummary(each.peers ?? [], status).fix } : each,
+  );
 }
 
 function hostView(

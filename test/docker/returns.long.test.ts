@@ -45,6 +45,21 @@ async function clientsWith(outcome: Connection['outcome']): Promise<readonly (st
   return connections.filter((each) => each.outcome === outcome).map(({ client }) => client.name);
 }
 
+// This comes first, because a restarted agent forgets which of the last minute's failures have ended.
+test("doctor without the page's agent names that host, with one start command", async () => {
+  await page.goto(new URL('#/hosts?host=b', page.url()).href);
+  await host('a').agent.stop();
+  await page.getByRole('button', { name: 'Run doctor' }).click();
+  await page.locator('.checks').getByText('The agent on a, which serves this page').waitFor();
+  expect(await page.locator('aside').getByText('Start it').allTextContents()).toEqual([
+    expect.stringMatching(/^Start it with "[^"]+"\.$/),
+  ]);
+  await host('a').agent.agent();
+  await summaryBecomes('Healthy');
+  expect(await page.locator('.checks .outdated').count()).toBe(1);
+  await page.goto(new URL('#/applications', page.url()).href);
+});
+
 test("a restarted server's refusals end with each client's first success", async () => {
   await host('b').shell('docker restart -t 0 db');
   await becomes('the refused clients', () => clientsWith('refused'), ['pooled', 'short']);
@@ -54,8 +69,20 @@ test("a restarted server's refusals end with each client's first success", async
 
 test("the missing replies of a host end with the client's first success after its return", async () => {
   const { host: server } = host('b').agent;
+  const texts = await page.evaluateHandle(() => {
+    const seen = new Set<string>();
+    const record = (): void => void seen.add(document.querySelector('.alerts')?.textContent ?? '');
+    new MutationObserver(record).observe(document.body, {
+      subtree: true,
+      childList: true,
+      characterData: true,
+    });
+    return seen;
+  });
   await server.ip('link set eth0 down');
   await becomes('the clients without a reply', () => clientsWith('no-reply'), ['short']);
+  await page.getByText('b is unreachable', { exact: true }).waitFor();
+  expect(await texts.evaluate((seen) => [...seen].join('\n'))).not.toMatch(/stay connected|still works/);
   await server.ip('link set eth0 up');
   await becomes('the clients without a reply', () => clientsWith('no-reply'), [], CLEARS_MS);
   await summaryBecomes('Healthy');
@@ -70,8 +97,9 @@ test("connections stay solid while only the server's agent is stopped", async ()
   await summaryBecomes('Healthy');
 });
 
-function blamesItself(words: RegExp): Promise<void> {
-  return passes('doctor, connections and the web UI blame host a', async () => {
+async function blamesItself(words: RegExp): Promise<void> {
+  await page.goto(new URL('#/applications?host=a', page.url()).href);
+  await passes('doctor, connections and the web UI blame host a', async () => {
     const { agent } = host('a');
     const [first] = (await agent.cli(['doctor'])).stdout.split('\n\n');
     expect(first).toMatch(words);
@@ -80,6 +108,9 @@ function blamesItself(words: RegExp): Promise<void> {
       'This host, a, reaches no other host',
     ]);
     expect(await page.locator('#summary').textContent()).toBe('This host is cut off');
+    const notes = await page.locator('aside .note').allTextContents();
+    expect(notes[0]).toMatch(new RegExp(`${words.source}|First check the network connection of this host`));
+    expect(notes.join()).not.toContain('recover');
   });
 }
 
@@ -93,6 +124,28 @@ test.each([
   await blamesItself(words);
   await setPort(restore);
   await summaryBecomes('Healthy');
+});
+
+test("a failing connection's details show that it works once its server runs", async () => {
+  await host('b').shell('docker stop -t 0 db');
+  await page
+    .getByRole('link', { name: /^Why\?/ })
+    .first()
+    .click();
+  await page.locator('.why .note.bad').waitFor();
+  await host('b').shell('docker start db');
+  await page.locator('aside dd').getByText('established', { exact: true }).waitFor();
+  await page.locator('.why .note.good').waitFor();
+  await summaryBecomes('Healthy');
+});
+
+test('a result of why turns grey when the policy of its network changes', async () => {
+  await page.getByRole('button', { name: 'Run why' }).click();
+  await page.locator('.why > div:not(.outdated) .note.good').waitFor();
+  await host('a').shell('tsflannel network update shop --policy audit');
+  await page.locator('.why .outdated').waitFor();
+  await host('a').shell('tsflannel network update shop --policy open');
+  await page.getByRole('link', { name: 'Close' }).click();
 });
 
 test('a host whose interface is down blames itself first', async () => {

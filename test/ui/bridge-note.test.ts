@@ -24,6 +24,8 @@ test('only an application that shares a bridge without br_netfilter has a note w
     host: null,
     runs: {},
     outdated: null,
+    flow: undefined,
+    silences: new Map(),
     width: 1_000,
     diagnose: () => undefined,
     layOut: () => EMPTY_LAYOUT,

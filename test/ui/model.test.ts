@@ -5,7 +5,7 @@ import type { Connection, Container } from '../../src/api/applications.ts';
 import { isFailing } from '../../src/api/connections.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
 import { describeCluster } from '../../src/ui/page/model/cluster.ts';
-import { targetText, whyQuery } from '../../src/ui/page/model/flows.ts';
+import { followFlow, targetText, whyQuery } from '../../src/ui/page/model/flows.ts';
 import { ALL_FOLDED, unfoldNotable } from '../../src/ui/page/model/folding.ts';
 import { containerCondition, groupCondition, type Tone } from '../../src/ui/page/model/health.ts';
 import { unexplainedFailures } from '../../src/ui/page/model/impact.ts';
@@ -153,6 +153,34 @@ test('why for the failed lookup of a stopped client names that client', () => {
   expect(flows.map(whyQuery)).toMatchObject([{ q: 'db', from: `${web.name}.${web.node.name}` }]);
 });
 
+describe('a flow that is no longer listed', () => {
+  const works = connection(web, db, 5432);
+  const refused = connection(web, db, 5432, 'refused');
+  const successor = (before: Connection, after: Connection): string | undefined => {
+    const flowsOf = (only: Connection) => describeCluster(applicationsOf([web, db], [only])).flows;
+    return followFlow(flowsOf(before)[0]?.key ?? '', flowsOf(after))?.outcome;
+  };
+  const noReplica = { kind: 'container', node: null, name: 'sql', address: toIp('10.6.255.2') } as const;
+
+  test.each<[string, Connection, Connection]>([
+    ['a refusal', refused, works],
+    ['a failed lookup', { ...refused, outcome: 'unresolved', port: null, lookup: 'db' }, works],
+    ['an attempt at a free address', { ...refused, server: { ...refused.server, name: null } }, works],
+    [
+      'a service without replicas',
+      { ...refused, server: noReplica, service: 'sql' },
+      { ...works, service: 'sql' },
+    ],
+  ])('is continued by a success after %s', (_, before, after) => {
+    expect(successor(before, after)).toBe('established');
+  });
+
+  test('is not continued by another port, client or server', () => {
+    const others = [connection(web, db, 9187), connection(null, db, 5432), connection(web, null, 5432)];
+    expect(others.map((other) => successor(refused, other))).toEqual([undefined, undefined, undefined]);
+  });
+});
+
 describe('a server on a host that is off', () => {
   const lost = { ...db, stale: true, unavailable: true };
   const cut = { ...connection(web, lost, 5432), unavailableHost: lost.node };
@@ -184,7 +212,7 @@ describe('a server on a host that is off', () => {
 });
 
 test('the first row unfolds when the view opens or it is the only one, and every row with a fault at any time', () => {
-  const rows = (tone: Tone, keys: string) => [...keys].map((key) => ({ key, tone }));
+  const rows = (tone: Tone, keys: string) => [...keys].map((key) => ({ key, tone, hasConnections: false }));
   const opened = unfoldNotable(ALL_FOLDED, rows('good', 'bc'));
   expect([...unfoldNotable(opened, rows('good', 'abc')).automatic]).toEqual(['b']);
   expect([...unfoldNotable(opened, rows('good', 'c')).automatic]).toEqual(['b', 'c']);

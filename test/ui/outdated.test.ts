@@ -3,7 +3,9 @@ import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
 import type { Browser, Page } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest';
+import { problem } from '../../src/api/problems/catalogue.ts';
 import { EXIT, TsflannelError } from '../../src/lib/errors.ts';
+import { findFaults } from '../../src/ui/faults.ts';
 import { startBrowser } from '../support/browser.ts';
 import { applicationsOf, connection, container } from './sample-applications.ts';
 import { sampleNetwork } from './sample-network.ts';
@@ -133,7 +135,7 @@ test.each([1280, 360])(
     await details.getByText('leader').waitFor();
 
     isStopped = true;
-    await details.getByText('Not updating. No agent runs.').waitFor();
+    await details.getByText('Not updating. This page comes from host-a. No agent runs.').waitFor();
     expect(await details.locator('.outdated dl').textContent()).toContain('healthy');
     isStopped = false;
     await details.locator('.outdated').waitFor({ state: 'detached' });
@@ -155,6 +157,125 @@ test('a result of why names its target and time, and turns grey when the cluster
   applications = running;
   await page.locator('.why').getByText('The cluster has changed since.').waitFor();
   expect(await page.locator('.why .outdated').textContent()).toContain('cannot reach db:5432');
+});
+
+async function runWhy(url: string): Promise<void> {
+  await page.goto(`${url}#/applications?container=host-b/blog-web-1`);
+  await page.getByLabel('Name or address').fill('db:5432');
+  await page.keyboard.press('Enter');
+  await page.locator('.why .note').waitFor();
+}
+
+test('a result of why turns grey when a setting of a network changes', async () => {
+  let view = sampleNetwork({ hosts: 3 });
+  await using server = await serveSample({ view: async () => view, applications: async () => running });
+  await runWhy(server.url);
+  expect(await page.locator('.why .outdated').count()).toBe(0);
+  view = { ...view, settings: 'the policy is open' };
+  await page.locator('.why').getByText('The cluster has changed since.').waitFor();
+});
+
+test('a result of why stays current if a container has started just before the run', async () => {
+  let applications = applicationsOf([web]);
+  await using server = await serveSample({ applications: async () => applications });
+  await page.goto(`${server.url}#/applications?container=host-b/blog-web-1`);
+  await page.getByLabel('Name or address').fill('db:5432');
+  applications = running;
+  await page.keyboard.press('Enter');
+  await page.locator('.why .note').waitFor();
+  await page.getByTitle('blog-db-1').first().waitFor();
+  expect(await page.locator('.why .outdated').count()).toBe(0);
+});
+
+test('a result of why turns grey only by connections that contradict it', async () => {
+  const withOutcome = (outcome: 'refused' | 'established') =>
+    applicationsOf([web, db], [connection(web, db, 5432, outcome)]);
+  let applications = withOutcome('refused');
+  const why = async () => ({ kind: 'works', text: 'db responds.', fix: '' });
+  await using server = await serveSample({ why, applications: async () => applications });
+  await runWhy(server.url);
+  applications = withOutcome('established');
+  await summary('Healthy');
+  expect(await page.locator('.why .outdated').count()).toBe(0);
+
+  applications = applicationsOf([web, db], [connection(web, db, 5432, 'no-reply')]);
+  await page.locator('.why .outdated').waitFor();
+});
+
+test("a failing connection's details show that it works once its server runs", async () => {
+  const stopped = { ...db, state: 'stopped', exitCode: 137 } as const;
+  const lookup = { ...connection(web, stopped, 0, 'unresolved'), port: null, lookup: 'db' };
+  let applications = applicationsOf([web, stopped], [lookup]);
+  const why = async () =>
+    applications === running
+      ? { kind: 'works', text: 'db responds.', fix: '' }
+      : { kind: 'cause', text: 'db is stopped.', fix: '' };
+  await using server = await serveSample({ why, applications: async () => applications });
+  await page.goto(server.url);
+  await page.getByRole('link', { name: /^Why\?/ }).click();
+  await page.getByText('db is stopped.').waitFor();
+
+  applications = running;
+  await page.getByText('db responds.').waitFor();
+  expect(await page.locator('aside h2').textContent()).toBe('web → db:5432');
+  expect(await page.locator('aside dd').first().textContent()).toBe('established');
+  expect(await page.locator('.why .outdated').count()).toBe(0);
+});
+
+test("doctor without the page's agent names that agent's host and one step, and turns grey when it is back", async () => {
+  let isStopped = false;
+  const unlessStopped = (document: object, fix: string) => async (): Promise<object> => {
+    if (!isStopped) return document;
+    throw TsflannelError.of('agent-not-running', EXIT.noAgent, 'No agent is running on this host.', fix);
+  };
+  await using server = await serveSample({
+    view: unlessStopped(sampleNetwork({ hosts: 3 }), 'Start it with this.'),
+    host: unlessStopped({ status: null, routes: null, problems: [] }, 'Start it with that.'),
+    checks: unlessStopped([], 'Start it with that.'),
+  });
+  await page.goto(`${server.url}#/hosts?host=host-b`);
+  const pathsNote = page.getByText('The host does not report its paths now.');
+  await pathsNote.waitFor();
+  isStopped = true;
+  await pathsNote.waitFor({ state: 'detached' });
+  await page.getByRole('button', { name: 'Run doctor' }).click();
+  await page.locator('.checks .note').waitFor();
+  expect(await page.locator('.checks').textContent()).toMatch(
+    /^Could not check host-b at [\d:]+\.The agent on host-a, which serves this page, did not respond\.$/,
+  );
+  expect(await page.locator('aside').getByText('Start it').allTextContents()).toEqual([
+    'Start it with this.',
+  ]);
+
+  isStopped = false;
+  await summary('Healthy');
+  expect(await page.locator('.checks .outdated').textContent()).toContain('did not respond');
+});
+
+test("a host's containers count as connected only once its path has outlasted its agent, and while they reply", async () => {
+  const healthy = sampleNetwork({ hosts: 3 });
+  const problems = [problem('voter-missing', { voters: 3, missing: ['host-c'], areHostsUp: false })];
+  let view = {
+    ...healthy,
+    hosts: healthy.hosts.map((host) => (host.name === 'host-c' ? { ...host, health: 'silent' } : host)),
+    faults: findFaults([
+      { name: 'host-a', problems },
+      { name: 'host-c', problems: null },
+    ]),
+    deadPathMs: 3_600_000,
+  };
+  let applications = running;
+  await using server = await serveSample({ view: async () => view, applications: async () => applications });
+  await page.goto(server.url);
+  const claim = page.getByText('Running containers there stay connected.');
+  await page.locator('.fault').waitFor();
+  expect(await claim.count()).toBe(0);
+
+  view = { ...view, deadPathMs: 1 };
+  await claim.waitFor();
+  applications = applicationsOf([web, db], [connection(web, db, 5432, 'no-reply')]);
+  await page.locator('.failure').waitFor();
+  expect(await claim.count()).toBe(0);
 });
 
 test('a second target is answered while the first is still being checked', async () => {

@@ -310,7 +310,60 @@ describe('the web UI', () => {
     await page.locator('aside').getByRole('link', { name: 'shop-web-6' }).waitFor();
   });
 
-  test("keeps connections solid while only a host's agent is stopped, and says that containers stay connected", async () => {
+  describe('a search', () => {
+    const id = '9d41c07be5a2';
+    const shopDb = container('shop', 'db', 2, { id, image: 'postgres:17' });
+    const oldDb = container('wiki', 'postgres', 1, { image: 'postgres:16' });
+    const address = shopDb.networks[0]?.addresses[0];
+    const applications = applicationsOf([web, shopDb, oldDb], [connection(web, shopDb, 5432)]);
+    const queries = { applications: async () => applications };
+    const TEXTS = [
+      'shop/db',
+      'shop/db:5432,9187',
+      `${address}:5432`,
+      '5432',
+      id.padEnd(20, 'e'),
+      'postgres:17',
+      '(shop-db-1@host-c)',
+      '10.5.7.0/24 db',
+    ];
+    const found = async (text: string, selector: string): Promise<readonly string[]> => {
+      await page.getByRole('searchbox').fill(text);
+      return await page.locator(selector).allTextContents();
+    };
+
+    test('finds a container by every text that the page shows for it', async () => {
+      await using _server = await open(queries);
+      for (const text of TEXTS) expect(await found(text, '.application .name'), text).toEqual(['db']);
+      expect(await found(`${address}0:5432`, '.application .name')).toEqual([]);
+    });
+
+    test("finds a container's host in Hosts, with a link to the container", async () => {
+      await using _server = await open(queries, '#/hosts');
+      for (const text of TEXTS)
+        expect(await found(text, '.hosts td a'), text).toEqual(['host-c', 'shop-db-1']);
+      expect(await found('leader', '.hosts td a')).toEqual(['host-a']);
+    });
+
+    test('stays when the view changes, and leads from Applications to a host without containers', async () => {
+      await using _server = await open(queries, '#/hosts?q=host-a');
+      await page.getByRole('link', { name: 'Applications' }).click();
+      await page.getByRole('link', { name: '1 matching host' }).click();
+      await page.locator('.card.hosts').waitFor();
+      expect(await page.getByRole('searchbox').inputValue()).toBe('host-a');
+    });
+  });
+
+  test('opens with the application unfolded that has connections', async () => {
+    const applications = applicationsOf(
+      [container('archive', 'cron', 0), web, db],
+      [connection(web, db, 5432)],
+    );
+    await using _server = await open({ applications: async () => applications });
+    expect(await page.locator('.application:has(.service-map) h2').allTextContents()).toEqual(['blog']);
+  });
+
+  test("keeps connections solid while only a host's agent is stopped", async () => {
     const healthy = sampleNetwork({ hosts: 3 });
     const problems = [problem('voter-missing', { voters: 3, missing: ['host-c'], areHostsUp: true })];
     const view = {
@@ -324,7 +377,6 @@ describe('the web UI', () => {
     const applications = applicationsOf([web, { ...db, stale: true }], [connection(web, db, 5432)]);
     await using _server = await open({ view: async () => view, applications: async () => applications });
     expect(await page.locator('.flow').getAttribute('class')).toBe('flow good');
-    expect(await page.locator('.fault').innerText()).toContain('Running containers there stay connected.');
   });
 
   test("keeps the keyboard within the details where they cover a phone's screen", async () => {

@@ -72,6 +72,8 @@ export function sampleNetwork({
     term: 4,
     committed: 812,
     ports: [],
+    settings: '',
+    deadPathMs: 10_000,
     hosts,
     problems: sharedProblems(reports.map(({ name, problems }) => ({ name, problems: problems ?? [] }))),
     faults: findFaults(reports),

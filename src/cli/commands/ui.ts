@@ -1,7 +1,7 @@
 /** `ui`: serves a page that shows the applications and hosts of the cluster, on loopback and for as long as the command runs. */
 
 import { hostname } from 'node:os';
-import { shownProblems } from '../../api/problems/explain.ts';
+import { briefProblems, shownProblems } from '../../api/problems/explain.ts';
 import { requireNoKubernetes } from '../../cluster/state/leases/node-record.ts';
 import { type Address, parseAddress } from '../../config/user-input.ts';
 import { toIp } from '../../lib/net/ip.ts';
@@ -64,7 +64,11 @@ function queries(context: Context): UiQueries {
       const own = await context.ask('status', {});
       const routes = own.node.id === id ? await context.ask('routes', {}) : null;
       const answer = await context.ask('hostStatus', { id });
-      return { ...answer, routes, problems: shownProblems(answer.status?.problems ?? []) };
+      return {
+        ...answer,
+        routes,
+        problems: answer.status ? shownProblems(briefProblems(answer.status)) : [],
+      };
     },
     names: async (text) => findNames(await context.ask('names', { name: null }), text),
     why: async (target, host, from) => {

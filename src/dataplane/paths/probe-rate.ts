@@ -92,6 +92,11 @@ export function probeInterval(
   return regular(isReturning && !udp.isRuledOut ? RETURNING_MS : UNUSED_MS);
 }
 
+/** How long a failed path may go unnoticed on a host with this many peer subnets, with a margin for a busy host. */
+export function deadPathMs(subnets: number): number {
+  return 10 * SECOND + (subnets > ALL_BUSY_SUBNETS_MAX ? IDLE_USED_MS : 0);
+}
+
 /** The interval between two probes of full length on one path; each goes out together with a short one. */
 export function fullLengthIntervalMs(used: boolean, busy: boolean): number {
   if (!busy) return FULL_LENGTH_IDLE_MS;

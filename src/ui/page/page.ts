@@ -8,14 +8,16 @@ import type { NetworkView } from '../network-view.ts';
 import { byId, render } from './dom.ts';
 import { h } from './element.ts';
 import { type Cluster, describeCluster } from './model/cluster.ts';
+import { followFlow } from './model/flows.ts';
 import { ALL_FOLDED, toggled, unfoldNotable } from './model/folding.ts';
 import { type Feed, type Outdated, outdatedState } from './model/freshness.ts';
 import type { Condition } from './model/health.ts';
-import { overallCondition, stateDigest } from './model/impact.ts';
+import { overallCondition } from './model/impact.ts';
 import { EMPTY_LAYOUT, type Layout, layOut } from './model/layout.ts';
 import { detailsKey, formatRoute, parseRoute, type Route, viewUrl } from './model/route.ts';
 import { containerKey } from './model/services.ts';
-import { ask, follow, poll, type Query } from './server-client.ts';
+import { followSilences, type Silences } from './model/silence.ts';
+import { ask, follow, poll, type Query, type Result, readNow } from './server-client.ts';
 import { alerts } from './views/alerts.ts';
 import { applicationsView } from './views/applications.ts';
 import { details } from './views/details.ts';
@@ -41,6 +43,7 @@ let cluster: Cluster | null = null;
 const feeds = new Map<string, Feed>();
 /** Whether the page was outdated when it was last drawn. */
 let isDrawnOutdated = false;
+let silences: Silences = new Map();
 const layouts = new Map<string, Layout>();
 let folding = ALL_FOLDED;
 
@@ -53,6 +56,8 @@ interface Opened {
   /** Ends the polling of the host's status; null while there is none. */
   polling: AbortController | null;
   hasFocused: boolean;
+  /** The key of the flow for which `why` has run by itself. */
+  diagnosedFlow: string | null;
 }
 const newlyOpened = (): Opened => ({
   host: null,
@@ -60,6 +65,7 @@ const newlyOpened = (): Opened => ({
   requests: new Map(),
   polling: null,
   hasFocused: false,
+  diagnosedFlow: null,
 });
 let opened = newlyOpened();
 /** The element that gets the focus back when the details are closed. */
@@ -88,7 +94,7 @@ function draw(): void {
   const view = route.view === 'hosts' ? hostsView : applicationsView;
   const focused = document.activeElement;
   render(main, [
-    outdated !== null && h('div', { key: 'outdated', role: 'alert' }, outdatedNote(outdated)),
+    outdated !== null && h('div', { key: 'outdated', role: 'alert' }, outdatedNote(outdated, network)),
     isReady &&
       h('div', { class: outdated === null ? 'view' : 'view outdated' }, alerts(screen), view(screen)),
   ]);
@@ -112,7 +118,8 @@ function currentScreen(outdated: Outdated | null): Screen | null {
   if (network === null) return null;
   const { host, runs } = opened;
   return {
-    ...{ route, network, cluster: cluster ?? NO_APPLICATIONS, host, runs, outdated, diagnose },
+    ...{ route, network, cluster: cluster ?? NO_APPLICATIONS, host, runs, outdated, silences, diagnose },
+    flow: route.flow === '' ? undefined : followFlow(route.flow, cluster?.flows ?? []),
     width: main.clientWidth,
     layOut: (application, nodes, links) => {
       const layout = layOut(nodes, links, layouts.get(application) ?? EMPTY_LAYOUT);
@@ -132,10 +139,10 @@ function currentScreen(outdated: Outdated | null): Screen | null {
 
 /**
  * Sets up a newly opened details panel: focuses it, scrolls the selected box into view, polls the host's status, and
- * runs `why` for a failing flow.
+ * runs `why` for a failing flow, and again whenever the flow's outcome changes.
  */
 function serveDetails(screen: Screen): void {
-  const { network, cluster } = screen;
+  const { network, cluster, flow } = screen;
   const mine = opened;
   if (!mine.hasFocused) {
     panel.querySelector('aside')?.focus({ preventScroll: true });
@@ -152,8 +159,10 @@ function serveDetails(screen: Screen): void {
       draw();
     });
   }
-  const flow = cluster.flows.find(({ key }) => key === route.flow);
-  if (flow !== undefined && isFailing(flow) && mine.runs.why === undefined) diagnoseFlow(screen, flow);
+  if (flow === undefined || flow.key === mine.diagnosedFlow) return;
+  if (!isFailing(flow) && mine.diagnosedFlow === null) return;
+  mine.diagnosedFlow = flow.key;
+  diagnoseFlow(screen, flow);
 }
 
 /**
@@ -172,16 +181,29 @@ function diagnose(kind: Diagnosis, subject: string, query: Query): void {
   mine.requests.get(kind)?.abort();
   mine.requests.set(kind, request);
   const report = (end: Run['end']): void => {
-    mine.runs = { ...mine.runs, [kind]: { subject, end } };
+    mine.runs = { ...mine.runs, [kind]: { subject, query, end } };
     draw();
   };
   report(null);
-  // The state is that of the start, because the diagnosis may miss a change while it runs.
-  const state = network && stateDigest(network, cluster ?? NO_APPLICATIONS);
-  void ask(kind, query, request.signal, 'diagnosis').then((result) => {
-    if (request.signal.aborted || state === null) return;
-    report({ result, atMs: Date.now(), state });
-  });
+  void runDiagnosis(kind, query, request.signal).then((end) => request.signal.aborted || report(end));
+}
+
+/**
+ * Brings the page up to date, and then runs a diagnosis. Otherwise a change from just before the run would arrive after
+ * it, and mark its result as old.
+ */
+async function runDiagnosis(kind: Diagnosis, query: Query, signal: AbortSignal): Promise<Run['end']> {
+  const [view, applications] = await Promise.all([
+    readNow<NetworkView>('view', signal),
+    readNow<Applications>('applications', signal),
+  ]);
+  if (signal.aborted) return null;
+  receiveView(view);
+  receiveApplications(applications);
+  // Keep the state of the start, because the diagnosis may miss a change while it runs.
+  const before = network && { network, cluster: cluster ?? NO_APPLICATIONS };
+  const result = await ask(kind, query, signal, 'diagnosis');
+  return before && { result, atMs: Date.now(), before };
 }
 
 function show(next: Route): void {
@@ -213,26 +235,40 @@ function followWhileVisible(): void {
   following.abort();
   opened.polling?.abort();
   opened.polling = null;
+  silences = new Map();
   if (document.hidden) return;
   following = new AbortController();
-  const keep = <T>(name: string, store: (value: T) => void): void =>
-    void follow<T>(name, following.signal, (result) => {
-      if ('failure' in result) {
-        feeds.set(name, { confirmedMs: feeds.get(name)?.confirmedMs ?? null, failure: result.failure });
-        return draw();
-      }
-      feeds.set(name, { confirmedMs: Date.now(), failure: null });
-      if (result.value === null) return drawAge();
-      store(result.value);
-      draw();
-    });
-  keep<NetworkView>('view', (value) => {
-    network = value;
-  });
-  keep<Applications>('applications', (value) => {
-    cluster = describeCluster(value);
-  });
+  void follow('view', following.signal, receiveView);
+  void follow('applications', following.signal, receiveApplications);
   drawAge();
+}
+
+/** Records the result of a request for a followed document, and returns the document if it has sent one. */
+function record<T>(name: string, result: Result<T | null>): T | null {
+  if ('failure' in result) {
+    feeds.set(name, { confirmedMs: feeds.get(name)?.confirmedMs ?? null, failure: result.failure });
+    return null;
+  }
+  feeds.set(name, { confirmedMs: Date.now(), failure: null });
+  return result.value;
+}
+
+function receiveView(result: Result<NetworkView | null>): void {
+  const sent = record('view', result);
+  network = sent ?? network;
+  silences =
+    network !== null && 'value' in result ? followSilences(silences, network, Date.now()) : new Map();
+  if (sent !== null || silences.size > 0) draw();
+  else drawAge();
+}
+
+function receiveApplications(result: Result<Applications | null>): void {
+  const sent = record('applications', result);
+  if (sent === null) drawAge();
+  else {
+    cluster = describeCluster(sent);
+    draw();
+  }
 }
 
 search.addEventListener('input', () => {

@@ -1,5 +1,5 @@
 /** The web UI's requests to `tsflannel ui`. The server reads from the agents only while a request is open. */
-import { CURRENT_MS, type Failure } from './model/freshness.ts';
+import { CURRENT_MS, type Failure, UI_UNREACHABLE } from './model/freshness.ts';
 
 export type Query = Readonly<Record<string, string>>;
 export type Result<T> = { readonly value: T } | { readonly failure: Failure };
@@ -9,6 +9,7 @@ const PAUSE_MS = 1_000;
 const TIMEOUT_MS = { read: CURRENT_MS, diagnosis: 60_000 } as const;
 /** A browser cannot tell a closed tunnel from a command that has ended. */
 const UNREACHABLE: Failure = {
+  code: UI_UNREACHABLE,
   text: 'No response from "tsflannel ui".',
   fix: 'Check your SSH tunnel, and that the command is still running. This page keeps trying.',
 };
@@ -38,6 +39,12 @@ export async function ask<T>(
     clearTimeout(timer);
     signal.removeEventListener('abort', abort);
   }
+}
+
+/** Reads a followed document as it is now. The server otherwise pauses between its reads. */
+export async function readNow<T>(name: string, signal: AbortSignal): Promise<Result<T>> {
+  const result = await ask<{ view: T }>(name, { after: '' }, signal);
+  return 'failure' in result ? result : { value: result.value.view };
 }
 
 /**

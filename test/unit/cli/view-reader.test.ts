@@ -3,10 +3,12 @@ import { describe, expect, test } from 'vitest';
 import type { AgentApi } from '../../../src/api/protocol.ts';
 import type { RaftStatus, Status } from '../../../src/api/status.ts';
 import { viewReader } from '../../../src/cli/view-reader.ts';
+import type { Restrictions } from '../../../src/config/restrictions.ts';
 import { buildStatus } from '../../../src/diagnose/status/health.ts';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { fakeAgent, hostB } from '../../support/fakes/fake-agent.ts';
-import { healthy } from '../../support/samples/status.ts';
+import { healthy, raft } from '../../support/samples/status.ts';
 
 function readerOf(agent: AgentApi, requests: string[] = []): ReturnType<typeof viewReader> {
   return viewReader((method, params) => {
@@ -21,6 +23,25 @@ test('each read of two hosts takes two requests', async () => {
   expect((await read()).hosts).toMatchObject([{ health: 'healthy' }, { health: 'silent' }]);
   await read();
   expect(requests).toEqual(['overview', 'hostStatus', 'overview', 'hostStatus']);
+});
+
+test("the view's settings change with every option of a network", async () => {
+  const settingsWith = async (options: Restrictions): Promise<string> => {
+    const network = { id: '1', name: 'shop', subnet: toCidr('10.6.0.0/16'), internal: false, removingOn: [] };
+    const agent = fakeAgent();
+    const overview = await agent.overview({}, { signal: new AbortController().signal });
+    const networks = [{ ...network, ...options }];
+    return (await readerOf({ ...agent, overview: async () => ({ ...overview, networks }) })()).settings;
+  };
+  const all = await Promise.all([{}, {}, { policy: 'enforce' as const }, { allowTo: [] }].map(settingsWith));
+  expect(all.map((each) => all.indexOf(each))).toEqual([0, 0, 2, 3]);
+});
+
+test('the fault of a missing quorum advises no recovery', async () => {
+  const status = buildStatus({ ...healthy, raft: { ...raft, leader: null, missingVoters: [hostB] } });
+  const { faults } = await readerOf(fakeAgent({ status: async () => status }))();
+  expect(status.problems[0]?.fix).toContain('recover');
+  expect(faults).toMatchObject([{ code: 'no-quorum', fix: expect.not.stringContaining('recover') }]);
 });
 
 describe('the other hosts query the voters', () => {

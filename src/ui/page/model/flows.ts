@@ -134,6 +134,32 @@ export function groupFlows(
     .sort((a, b) => compareNames(a.key, b.key));
 }
 
+/**
+ * The flow with this key or, once that is no longer listed, the flow that continues it: from the same client to the same
+ * target, with another outcome. A failed lookup and a connection to any port continue each other.
+ */
+export function followFlow(key: string, flows: readonly Flow[]): Flow | undefined {
+  const continues = (flow: Flow): boolean => {
+    if (!key.startsWith(`${flow.client.key} `)) return false;
+    const [, target = '', port] = /^(.*) (\S+) \S+$/.exec(key.slice(flow.client.key.length + 1)) ?? [];
+    return (port === flow.port || port === 'DNS' || flow.port === 'DNS') && leadsTo(flow, target);
+  };
+  return flows.find((flow) => flow.key === key) ?? worstFirst(flows.filter(continues))[0];
+}
+
+/**
+ * Whether a flow leads to the target with this `serverKey`. A server that was not running may have been known only by its
+ * name or address, and a service address may now lead to another party.
+ */
+function leadsTo({ server, via, connections }: Flow, target: string): boolean {
+  const names = connections.flatMap((each) => [each.server.name, each.server.address, each.service]);
+  const parties = [server.key, ...[server.name, ...names].map((name) => `${server.kind}-server:${name}`)];
+  return (
+    parties.some((party) => target === party || target.startsWith(`${party}@`)) ||
+    (via !== null && target.endsWith(`@${via}`))
+  );
+}
+
 /** The key of the container at an end; '' if there is none. */
 export function endKey({ kind, node, name }: ConnectionEnd): string {
   return kind === 'container' && node !== null && name !== null ? containerKey({ node, name }) : '';

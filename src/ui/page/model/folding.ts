@@ -20,18 +20,20 @@ export interface Folding {
 export interface Row {
   readonly key: string;
   readonly tone: Tone;
+  readonly hasConnections: boolean;
 }
 
 export const ALL_FOLDED: Folding = { chosen: new Map(), automatic: new Set() };
 
 /**
- * Unfolds the applications with a fault, the first application when the view opens, and the results of a search: at most
- * `AUTOMATIC_MAX` of them.
+ * Unfolds the applications with a fault, and the results of a search: at most `AUTOMATIC_MAX` of them. When the view
+ * opens, it also unfolds the first application that has connections, or else the first of all.
  */
 export function unfoldNotable(folding: Folding, rows: readonly Row[], isSearch = false): Folding {
   const showsFirst = folding.automatic.size === 0 || rows.length === 1;
+  const first = rows.find(({ hasConnections }) => hasConnections) ?? rows[0];
   const notable = rows.filter(
-    ({ tone }, at) => isSearch || (showsFirst && at === 0) || tone === 'bad' || tone === 'stale',
+    (row) => isSearch || (showsFirst && row === first) || row.tone === 'bad' || row.tone === 'stale',
   );
   const keys = notable.slice(0, AUTOMATIC_MAX).map(({ key }) => key);
   return { ...folding, automatic: new Set([...folding.automatic, ...keys]) };

@@ -1,7 +1,18 @@
 /** Decides whether the data on the page is current. Pure. */
 import type { UserError } from '../../../lib/errors.ts';
 
-export type Failure = Pick<UserError, 'text' | 'fix'>;
+export interface Failure extends Pick<UserError, 'text' | 'fix'> {
+  readonly code?: string;
+}
+
+/** The code of a request that has not reached `tsflannel ui`, or has had no response. */
+export const UI_UNREACHABLE = 'ui-unreachable';
+const AGENT_CODES: readonly unknown[] = ['agent-not-running', 'agent-gone', 'agent-silent'];
+
+/** Whether a request has failed at the agent of the host that serves the web UI, whichever host it was about. */
+export function lacksOwnAgent({ code }: Failure): boolean {
+  return AGENT_CODES.includes(code);
+}
 
 /**
  * How long data counts as current after the server has confirmed it, which it does every few seconds. Time

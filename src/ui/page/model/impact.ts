@@ -6,8 +6,7 @@ import type { NetworkView } from '../../network-view.ts';
 import type { Cluster } from './cluster.ts';
 import type { Flow } from './flows.ts';
 import { type Condition, containerCondition } from './health.ts';
-import { isWorking, kindOf } from './path-kinds.ts';
-import { containerKey, hostsOf, type Service } from './services.ts';
+import { hostsOf, type Service } from './services.ts';
 import { count, distinct } from './words.ts';
 
 /** The services that run on the fault's hosts, and the services whose connections the fault interrupts. */
@@ -37,29 +36,6 @@ function cuts(impact: Impact, { client, server, outcome, unavailableHost }: Conn
   const { host, peers } = impact;
   if (from === host && unavailableHost && peers.includes(unavailableHost.name)) return true;
   return (from === host && peers.includes(to)) || (to === host && peers.includes(from));
-}
-
-/** Whether the fault is only that agents are not responding, on hosts to which this one still has a working path. */
-export function isOnlyAgentDown({ impact, hosts: names }: Fault, { hosts, here }: NetworkView): boolean {
-  const own = hosts[here];
-  const isReached = (name: string): boolean => {
-    const at = hosts.findIndex((host) => host.name === name);
-    return own !== undefined && hosts[at]?.health === 'silent' && isWorking(kindOf(own, at));
-  };
-  return impact.kind === 'none' && names.every(isReached);
-}
-
-/** A text that changes when a fault or a failing connection begins or ends, or the state of a container changes. */
-export function stateDigest({ faults }: NetworkView, { containers, flows }: Cluster): string {
-  const states = containers.map((each) => [
-    containerKey(each),
-    each.state,
-    each.health,
-    each.stale,
-    each.startedAt,
-  ]);
-  const failures = flows.filter(isFailing).map(({ key }) => key);
-  return JSON.stringify([faults.map(({ code, hosts }) => [code, hosts]), failures, states]);
 }
 
 /** The failing flows, each with only those of its connections that no fault explains. */

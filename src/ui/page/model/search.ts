@@ -1,67 +1,158 @@
-/** Finds the services and containers that match all words of a search. Pure. */
+/** Finds the services, containers and hosts that match all words of a search, in every form that the page shows. Pure. */
 import type { Container } from '../../../api/applications.ts';
-import type { HostView } from '../../network-view.ts';
-import { containerCondition } from './health.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
+import type { HostView, NetworkView } from '../../network-view.ts';
+import type { Cluster } from './cluster.ts';
+import { containerCondition, HOST_CONDITIONS } from './health.ts';
 import { type Application, networksOf, type Service } from './services.ts';
 
-/** The applications on `network` ('' for any), each with only the services that `text` finds. */
-export function filterApplications(
-  applications: readonly Application[],
-  text: string,
-  network: string,
-  hosts: readonly Pick<HostView, 'id' | 'address'>[] = [],
-): readonly Application[] {
-  const words = text.toLowerCase().split(/\s+/).filter(Boolean).map(withShortId);
-  const hostAddresses = new Map(hosts.map(({ id, address }) => [id, address]));
-  const search = (service: Service): readonly Service[] => {
-    if (network !== '' && !networksOf(service.containers).includes(network)) return [];
-    return words.length === 0 ? [service] : searchService(service, words, hostAddresses);
+export interface Found {
+  /** The applications, each with only the services that were found. */
+  readonly applications: readonly Application[];
+  /** The hosts that match by themselves, whatever runs on them. */
+  readonly hosts: readonly HostView[];
+}
+
+/** A container or a host with its terms, in lower case and with a space on both sides of each. */
+interface Candidate<T> {
+  readonly item: T;
+  readonly text: string;
+}
+
+export function search(query: string, network: NetworkView, cluster: Cluster): Found {
+  const typed = query.toLowerCase().split(/\s+/).filter(Boolean);
+  if (typed.length === 0) return { applications: cluster.applications, hosts: network.hosts };
+
+  const identities = hostIdentities(network);
+  const hosts = network.hosts.map((host) =>
+    candidate(host, [identities.get(host.id) ?? [], hostTerms(host, network)].flat()),
+  );
+  const ranges = new Map(network.networks.map(({ name, subnet }) => [name, subnet]));
+  const incoming = groupBy(cluster.flows, ({ server }) => server.key);
+  const containersOf = (service: Service): readonly Candidate<Container>[] => {
+    const common = [...serviceTerms(service), ...(incoming.get(service.key) ?? []).map(({ port }) => port)];
+    return service.containers.map((container) =>
+      candidate(container, [
+        ...common,
+        ...containerTerms(container),
+        ...container.networks.map(({ name }) => ranges.get(name)),
+        ...(identities.get(container.node.id) ?? []),
+      ]),
+    );
   };
+  const containers = new Map(cluster.services.map((service) => [service, containersOf(service)]));
+
+  const all = [...hosts, ...[...containers.values()].flat()];
+  const words = typed.map((word) =>
+    all.some(({ text }) => text.includes(word)) ? word : ` ${bareTerm(word)} `,
+  );
+  return {
+    applications: withServices(cluster.applications, (service) =>
+      searchService(service, containers.get(service) ?? [], words),
+    ),
+    hosts: hosts.filter((host) => hasAll(host, words)).map(({ item }) => item),
+  };
+}
+
+/** The applications with only their services on `network`; all for ''. */
+export function onNetwork(applications: readonly Application[], network: string): readonly Application[] {
+  return withServices(applications, (service) =>
+    network === '' || networksOf(service.containers).includes(network) ? [service] : [],
+  );
+}
+
+function withServices(
+  applications: readonly Application[],
+  select: (service: Service) => readonly Service[],
+): readonly Application[] {
   return applications
-    .map((each) => ({ ...each, services: each.services.flatMap(search) }))
+    .map((each) => ({ ...each, services: each.services.flatMap(select) }))
     .filter(({ services }) => services.length > 0);
 }
 
-/** Cuts the full id that `docker run` prints to the short one, which the agents report. */
-function withShortId(word: string): string {
-  return /^[\da-f]{64}$/.test(word) ? word.slice(0, 12) : word;
+/**
+ * The term within a word that matches nothing as it is: the short id that the agents report for a longer one, or a name
+ * or an address without its ports and the punctuation around it.
+ */
+function bareTerm(word: string): string {
+  const bare = word.replace(/^["(]+|[").,]+$/g, '');
+  if (/^[\da-f]{13,64}$/.test(bare)) return bare.slice(0, 12);
+  return /^\[?(.+?)\]?:(?:\d[\w/,]*)?$/.exec(bare)?.[1] ?? bare;
 }
 
 function searchService(
   service: Service,
+  candidates: readonly Candidate<Container>[],
   words: readonly string[],
-  hostAddresses: ReadonlyMap<string, string | null>,
 ): readonly Service[] {
-  const { name, app, addresses, containers } = service;
-  const common = [name, app.name, ...addresses.flatMap((entry) => [entry.name, entry.address])];
-  const candidates = containers.map((container) => {
-    const terms = [...common, ...termsOf(container), hostAddresses.get(container.node.id)];
-    return { container, text: ` ${terms.join(' ').toLowerCase()} ` };
-  });
   if (!words.every((word) => candidates.some(({ text }) => text.includes(word)))) return [];
 
   // Whole terms rank first, because `web-1` is also a part of `web-10`, and 10.5.1.2 of 10.5.1.20.
   const wholeTerms = (text: string): number => words.filter((word) => text.includes(` ${word} `)).length;
   const found = candidates
-    .filter(({ text }) => words.every((word) => text.includes(word)))
-    .map(({ container, text }) => ({ container, score: wholeTerms(text) }))
+    .filter((each) => hasAll(each, words))
+    .map(({ item, text }) => ({ item, score: wholeTerms(text) }))
     .sort((a, b) => b.score - a.score);
-  const isWholeService = found.length === containers.length && found[0]?.score === found.at(-1)?.score;
+  const isWholeService = found.length === candidates.length && found[0]?.score === found.at(-1)?.score;
   if (found.length === 0 || isWholeService) return [service];
-  return [{ ...service, matches: found.map(({ container }) => container) }];
+  return [{ ...service, matches: found.map(({ item }) => item) }];
 }
 
-function termsOf(container: Container): readonly (string | null)[] {
-  const { name, node, id, image, state, networks, lastAddresses = [] } = container;
+type Terms = readonly (string | null | undefined)[];
+
+function candidate<T>(item: T, terms: Terms): Candidate<T> {
+  return { item, text: ` ${terms.filter(Boolean).join(' ').toLowerCase()} ` };
+}
+
+function hasAll({ text }: Candidate<unknown>, words: readonly string[]): boolean {
+  return words.every((word) => text.includes(word));
+}
+
+/** The terms by which a host is found, and also its containers, by the host's id. */
+function hostIdentities({ hosts, leases, names }: NetworkView): ReadonlyMap<string, Terms> {
+  const leasesOf = groupBy(leases, ({ hostId }) => hostId);
+  const namesOf = groupBy(
+    names.shown.filter(({ kind }) => kind === 'host'),
+    ({ nodeName }) => nodeName,
+  );
+  return new Map(
+    hosts.map(({ id, name, address }) => {
+      const subnets = (leasesOf.get(id) ?? []).flatMap(({ subnet, ipv6Subnet }) => [subnet, ipv6Subnet]);
+      return [id, [name, address, ...subnets, ...(namesOf.get(name) ?? []).flatMap((each) => each.names)]];
+    }),
+  );
+}
+
+function hostTerms(host: HostView, { hosts, here }: NetworkView): Terms {
+  return [
+    HOST_CONDITIONS[host.health].text,
+    host.role,
+    host.version,
+    host === hosts[here] ? 'this host' : null,
+    host.behindNat ? 'behind NAT' : null,
+    host.drained ? 'drained' : null,
+  ];
+}
+
+function serviceTerms({ name, app, addresses }: Service): Terms {
+  const entries = addresses.flatMap((entry) => [entry.name, `${entry.name}.${entry.network}`, entry.address]);
+  return [name, app.name, `${app.name}/${name}`, ...entries];
+}
+
+function containerTerms(container: Container): Terms {
+  const { name, node, project, service, id, image, state, networks, ports, lastAddresses = [] } = container;
   return [
     name,
     node.name,
     `${name}@${node.name}`,
+    // A policy's name for the container.
+    project === null ? `/${name}` : `${project}/${service}`,
     id,
     image,
     state,
     containerCondition(container).text,
     ...networks.flatMap((network) => [network.name, ...network.addresses, ...network.names]),
+    ...ports.flatMap(({ hostPort, port, protocol }) => [`${hostPort}`, `${port}/${protocol}`]),
     ...lastAddresses,
   ];
 }

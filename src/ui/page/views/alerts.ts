@@ -7,9 +7,10 @@ import { groupBy } from '../../../lib/collections/group-by.ts';
 import type { Fault } from '../../faults.ts';
 import { type Content, h } from '../element.ts';
 import { type Flow, fullName, OUTCOME_WORDS, serverKey, targetText } from '../model/flows.ts';
-import { affectedServices, isOnlyAgentDown, unexplainedFailures } from '../model/impact.ts';
+import { affectedServices, unexplainedFailures } from '../model/impact.ts';
 import { detailsUrl, formatRoute, NO_FILTER, type Route } from '../model/route.ts';
 import { isComposeService, type Service } from '../model/services.ts';
+import { isOnlyAgentDown } from '../model/silence.ts';
 import { count, distinct } from '../model/words.ts';
 import { folded, hostLink, mark, quiet, row, serviceLink, some } from './parts.ts';
 import type { Screen } from './screen.ts';
@@ -49,7 +50,7 @@ export function alerts(screen: Screen): Content {
   );
 }
 
-function faultCard({ route, network, cluster }: Screen, fault: Fault): Content {
+function faultCard({ route, cluster, silences }: Screen, fault: Fault): Content {
   const { code, severity, title, text, fix, hosts, impact } = fault;
   const tone = severity === 'error' ? 'bad' : 'warn';
   const services = affectedServices(fault, cluster);
@@ -60,7 +61,9 @@ function faultCard({ route, network, cluster }: Screen, fault: Fault): Content {
     { key: `${code} ${hosts[0]}`, class: `alert fault ${tone}` },
     h('h2', {}, mark(tone, severity), title),
     h('p', {}, text),
-    isOnlyAgentDown(fault, network) && h('p', { key: 'connected' }, STILL_CONNECTED),
+    impact.kind === 'none' &&
+      isOnlyAgentDown(hosts, silences, cluster.flows) &&
+      h('p', { key: 'connected' }, STILL_CONNECTED),
     services.length > 0 &&
       h(
         'p',

@@ -9,7 +9,7 @@ import { type Flow, flowCondition, targetName, targetText, worstFirst } from '..
 import { isUnfolded } from '../model/folding.ts';
 import { type Condition, containerCondition, groupCondition, rank } from '../model/health.ts';
 import { detailsUrl, formatRoute, NO_FILTER } from '../model/route.ts';
-import { filterApplications } from '../model/search.ts';
+import { onNetwork, search } from '../model/search.ts';
 import {
   type Application,
   containersOf,
@@ -46,8 +46,10 @@ export function applicationsView(screen: Screen): Content {
   const { route, cluster } = screen;
   const ports = route.app === '' && portsCard(screen.network.ports);
   if (cluster.containers.length === 0) return [noContainers(), ports, blindSpots(screen)];
-  const chosen = cluster.applications.filter(({ key }) => route.app === '' || key === route.app);
-  const found = filterApplications(chosen, route.q, route.network, screen.network.hosts);
+  const { applications, hosts } = search(route.q, screen.network, cluster);
+  const chosen = applications.filter(({ key }) => route.app === '' || key === route.app);
+  const found = onNetwork(chosen, route.network);
+  const hostsUrl = formatRoute({ ...route, ...NO_FILTER, view: 'hosts', q: route.q });
   const outgoing = groupBy(cluster.flows, ({ client }) => client.key);
   const flowsOf = ({ key }: Service): readonly Flow[] => outgoing.get(key) ?? [];
   return [
@@ -55,6 +57,9 @@ export function applicationsView(screen: Screen): Content {
     found.length === 0 &&
       emptyState(
         'No matching containers',
+        route.q.trim() !== '' &&
+          hosts.length > 0 &&
+          h('p', {}, h('a', { href: hostsUrl }, count(hosts.length, 'matching host'))),
         h('p', {}, h('a', { href: formatRoute({ ...route, ...NO_FILTER }) }, 'Show all applications')),
       ),
     found.length > 0 && applicationList(screen, found, flowsOf),
@@ -133,8 +138,13 @@ function applicationCondition({ services }: Application, flowsOf: FlowsOf): Cond
 function applicationList(screen: Screen, applications: readonly Application[], flowsOf: FlowsOf): Content {
   // A job that has ended is no problem, so its application keeps its place among the healthy ones.
   const urgency = ({ tone }: Condition): number => rank(tone === 'off' ? 'good' : tone);
+  const connected = new Set(screen.cluster.flows.flatMap(({ client, server }) => [client.key, server.key]));
   const rows = applications
-    .map((application) => ({ ...application, ...applicationCondition(application, flowsOf) }))
+    .map((application) => ({
+      ...application,
+      ...applicationCondition(application, flowsOf),
+      hasConnections: application.services.some(({ key }) => connected.has(key)),
+    }))
     .sort((a, b) => urgency(a) - urgency(b))
     .slice(0, ROWS_MAX);
   const folding = screen.fold(rows);

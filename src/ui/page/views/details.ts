@@ -37,7 +37,7 @@ import {
 import type { Screen } from './screen.ts';
 
 export function details(screen: Screen): Content {
-  const { route, network, cluster } = screen;
+  const { route, network, cluster, flow } = screen;
   if (route.host !== '') {
     const host = network.hosts.find(({ name }) => name === route.host);
     return panel(screen, 'Host', route.host, host && hostDetails(screen, host));
@@ -57,7 +57,6 @@ export function details(screen: Screen): Content {
     return panel(screen, kind, found?.name ?? route.service, found && serviceDetails(screen, found));
   }
   if (route.flow === '') return null;
-  const flow = cluster.flows.find(({ key }) => key === route.flow);
   if (flow === undefined)
     return panel(screen, 'Connection', 'No longer seen', [
       h('p', {}, quiet('There was no recent attempt.')),
@@ -72,7 +71,7 @@ export function details(screen: Screen): Content {
 }
 
 function panel(
-  { route, outdated }: Screen,
+  { route, network, outdated }: Screen,
   kind: string,
   title: string,
   content: Content | undefined,
@@ -87,7 +86,7 @@ function panel(
       h('div', {}, quiet(kind), h('h2', {}, title)),
       h('a', { class: 'button', href }, 'Close'),
     ),
-    outdated !== null && h('div', { key: 'outdated', class: 'warning' }, outdatedNote(outdated)),
+    outdated !== null && h('div', { key: 'outdated', class: 'warning' }, outdatedNote(outdated, network)),
     h(
       'div',
       { class: outdated === null ? 'content' : 'content outdated' },

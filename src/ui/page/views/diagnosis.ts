@@ -5,13 +5,16 @@ import type { ReportedCheck } from '../../../api/checks.ts';
 import type { NodeRef } from '../../../api/status.ts';
 import type { Conclusion } from '../../../api/why.ts';
 import { type Content, h } from '../element.ts';
+import { hasChanged, isContradicted, type Snapshot } from '../model/changes.ts';
 import { type Flow, whyQuery } from '../model/flows.ts';
-import { stateDigest } from '../model/impact.ts';
+import { type Failure, lacksOwnAgent, UI_UNREACHABLE } from '../model/freshness.ts';
 import { count, timeText } from '../model/words.ts';
+import type { Query } from '../server-client.ts';
 import { note, section } from './parts.ts';
 import type { Diagnosis, Screen } from './screen.ts';
 
 const CONCLUSION_TONES = { works: 'good', cause: 'bad', unknown: 'warn' } as const;
+const CHANGED = 'The cluster has changed since.';
 const SOURCES_MAX = 100;
 
 /** Where `why` can start: on the host with the id `host`, `from` a container's address or name, or from any for ''. */
@@ -21,37 +24,66 @@ export interface Source {
   readonly label: string;
 }
 
-/** The latest run with its subject and time. A result turns grey when the cluster changes, because it may no longer hold. */
+/**
+ * The latest run with its subject and time. A result turns grey when the cluster changes, because it may no longer hold.
+ * `isRefuted` tells whether it does so for a further reason.
+ */
 function result<T>(
-  { runs, network, cluster }: Screen,
+  screen: Screen,
   kind: Diagnosis,
   show: (value: T) => Content,
+  isRefuted: (value: T, query: Query, before: Snapshot) => boolean = () => false,
 ): Content {
-  const run = runs[kind];
+  const run = screen.runs[kind];
   const content = (): Content => {
     if (run === undefined) return null;
     if (run.end === null) return h('p', { class: 'quiet' }, `Checking ${run.subject}…`);
-    const { result: found, atMs, state } = run.end;
-    const isOld = state !== stateDigest(network, cluster);
-    return [
-      h(
-        'p',
-        { class: 'quiet' },
-        `Checked ${run.subject} at ${timeText(atMs)}.`,
-        isOld && ' The cluster has changed since.',
-      ),
-      h(
-        'div',
-        { class: isOld && 'outdated' },
-        'failure' in found ? note('warn', found.failure) : show(found.value as T),
-      ),
-    ];
+    const { result: found, atMs, before } = run.end;
+    const what = `${run.subject} at ${timeText(atMs)}.`;
+    const isChanged = hasChanged(before, screen);
+    if ('failure' in found) return failureText(screen, `Could not check ${what}`, found.failure, isChanged);
+    const value = found.value as T;
+    const isOld = isChanged || isRefuted(value, run.query, before);
+    return outcome(`Checked ${what}`, isOld && CHANGED, show(value));
   };
   return h('div', { role: 'status', class: `result ${kind}` }, content());
 }
 
+/**
+ * A run that has failed. If it did not even reach this page's agent, the note on the outdated page has the advice, and
+ * the failure is old once that note is gone.
+ */
+function failureText(
+  { network, outdated }: Screen,
+  title: string,
+  failure: Failure,
+  isChanged: boolean,
+): Content {
+  const lacksAgent = lacksOwnAgent(failure);
+  if (!lacksAgent && failure.code !== UI_UNREACHABLE)
+    return outcome(title, isChanged && CHANGED, note('warn', failure));
+  const text = lacksAgent
+    ? `The agent on ${network.hosts[network.here]?.name}, which serves this page, did not respond.`
+    : failure.text;
+  return outcome(title, outdated === null && 'Try again now.', note('warn', { text, fix: '' }));
+}
+
+/** `oldNote` is set for a result that may no longer hold. */
+function outcome(title: string, oldNote: string | false, content: Content): Content {
+  return [
+    h('p', { class: 'quiet' }, title, oldNote && ` ${oldNote}`),
+    h('div', { class: oldNote !== false && 'outdated' }, content),
+  ];
+}
+
 export function whyResult(screen: Screen): Content {
-  return result<Conclusion>(screen, 'why', (found) => note(CONCLUSION_TONES[found.kind], found));
+  return result<Conclusion>(
+    screen,
+    'why',
+    (found) => note(CONCLUSION_TONES[found.kind], found),
+    ({ kind }, { host = '' }, before) =>
+      isContradicted(kind === 'works', host, before.cluster, screen.cluster),
+  );
 }
 
 /** Runs `why` for the latest connection of a flow. */

@@ -1,4 +1,4 @@
-/** The links to the views, at the top of the page. */
+/** The links to the views, at the top of the page. They keep the search. */
 import { type Content, h } from '../element.ts';
 import { formatRoute, NO_DETAILS, NO_FILTER, type Route } from '../model/route.ts';
 
@@ -9,7 +9,7 @@ const VIEWS = [
 
 export function viewLinks(route: Route): Content {
   return VIEWS.map(({ view, title }) => {
-    const href = formatRoute({ ...NO_FILTER, ...NO_DETAILS, view });
+    const href = formatRoute({ ...NO_FILTER, ...NO_DETAILS, view, q: route.q });
     return h('a', { href, 'aria-current': view === route.view && 'page' }, title);
   });
 }

@@ -5,6 +5,7 @@ import type { PeerStatus } from '../../../api/status.ts';
 import type { HostView } from '../../network-view.ts';
 import { type Content, h } from '../element.ts';
 import { lastSeen } from '../model/cluster.ts';
+import { lacksOwnAgent } from '../model/freshness.ts';
 import { containerCondition, HOST_CONDITIONS } from '../model/health.ts';
 import { STYLES } from '../model/path-kinds.ts';
 import { containerKey } from '../model/services.ts';
@@ -65,9 +66,13 @@ export function hostDetails(
  * The "Paths" section: the network paths from the host in the open details view to the peers that `isWanted`
  * selects.
  */
-export function paths({ route, host }: Screen, isWanted: (peer: PeerStatus) => boolean): Content {
+export function paths({ route, host, outdated }: Screen, isWanted: (peer: PeerStatus) => boolean): Content {
   if (host === null) return null;
-  if ('failure' in host) return section('Paths', note('warn', host.failure));
+  if ('failure' in host) {
+    // The note on the outdated page has this cause, with the step that fits the page's own host.
+    const isRepeated = outdated !== null || lacksOwnAgent(host.failure);
+    return !isRepeated && section('Paths', note('warn', host.failure));
+  }
   const { status } = host.value;
   if (status === null) return section('Paths', h('p', {}, quiet('The host does not report its paths now.')));
   const peers = status.peers

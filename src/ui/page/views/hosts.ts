@@ -11,14 +11,16 @@ import { lastSeen } from '../model/cluster.ts';
 import { HOST_CONDITIONS, rank } from '../model/health.ts';
 import { PATH_STYLES, pathCounts, relayedPaths, STYLES } from '../model/path-kinds.ts';
 import { formatRoute, NO_FILTER } from '../model/route.ts';
+import { search } from '../model/search.ts';
 import { count, timeText } from '../model/words.ts';
-import { card, condition, facts, hostLink, quiet, row, table, tag } from './parts.ts';
+import { card, condition, containerLink, facts, hostLink, quiet, row, some, table, tag } from './parts.ts';
 import { pathMap } from './path-map.ts';
 import { pathMatrix } from './path-matrix.ts';
 import type { Screen } from './screen.ts';
 
 /** The most hosts that a cluster has. */
 const HOST_ROWS_MAX = 500;
+const MATCHES_MAX = 3;
 
 export function hostsView(screen: Screen): Content {
   return h(
@@ -29,16 +31,30 @@ export function hostsView(screen: Screen): Content {
   );
 }
 
-function hostCard({ route, network: { hosts, leases, here }, cluster }: Screen): Content {
+function hostCard({ route, network, cluster }: Screen): Content {
+  const { hosts, leases, here } = network;
   const subnets = new Map(
     leases
       .filter(({ state }) => state !== 'reserved')
       .map((each) => [each.hostId, each.subnet ?? each.ipv6Subnet]),
   );
   const containers = groupBy(cluster.containers, ({ node }) => node.id);
-  const text = route.q.trim().toLowerCase();
+  const { applications, hosts: named } = search(route.q, network, cluster);
+  const matches = groupBy(
+    applications.flatMap(({ services }) => services.flatMap((each) => each.matches ?? each.containers)),
+    ({ node }) => node.id,
+  );
+  const matchesUrl = formatRoute({ ...route, ...NO_FILTER, view: 'applications', q: route.q });
+  /** The containers for which a search has found the host. */
+  const reasons = (host: HostView): Content =>
+    !named.includes(host) &&
+    h(
+      'div',
+      {},
+      some(matches.get(host.id) ?? [], MATCHES_MAX, matchesUrl, (each) => containerLink(route, each)),
+    );
   const found = hosts
-    .filter(({ id, name, address }) => `${name} ${address} ${subnets.get(id)}`.toLowerCase().includes(text))
+    .filter((host) => named.includes(host) || matches.has(host.id))
     .sort((a, b) => rank(HOST_CONDITIONS[a.health].tone) - rank(HOST_CONDITIONS[b.health].tone));
   const health = ({ id, health }: HostView): Content => {
     const seen = lastSeen(cluster, id);
@@ -67,7 +83,7 @@ function hostCard({ route, network: { hosts, leases, here }, cluster }: Screen):
       found,
       ({ id }) => id,
       [
-        { title: 'Host', cell: name },
+        { title: 'Host', cell: (host) => [name(host), reasons(host)] },
         { title: 'Health', cell: health },
         {
           title: 'Address',

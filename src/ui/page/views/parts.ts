@@ -1,10 +1,11 @@
 /** Small parts that all views use. */
 import type { Container } from '../../../api/applications.ts';
 import { duration } from '../../../lib/text/duration.ts';
+import type { NetworkView } from '../../network-view.ts';
 import { type Content, h } from '../element.ts';
 import { type Cluster, lastSeen } from '../model/cluster.ts';
 import { fullName } from '../model/flows.ts';
-import type { Failure, Outdated } from '../model/freshness.ts';
+import { type Failure, lacksOwnAgent, type Outdated } from '../model/freshness.ts';
 import { type Condition, containerCondition, type Tone } from '../model/health.ts';
 import { detailsUrl, type Route } from '../model/route.ts';
 import { containerKey, type Service } from '../model/services.ts';
@@ -131,15 +132,19 @@ export function note(tone: Tone, { text, fix }: Failure): Content {
   );
 }
 
-/** The warning that the data is not current, with its age. */
-export function outdatedNote({ reason, sinceMs }: Outdated): Content {
+/** The warning that the data is not current, with its age. It names the host that an agent's error calls "this host". */
+export function outdatedNote({ reason, sinceMs }: Outdated, network: NetworkView | null): Content {
+  const origin =
+    network !== null &&
+    lacksOwnAgent(reason) &&
+    `This page comes from ${network.hosts[network.here]?.name}. `;
   const age =
     sinceMs !== null &&
     `The data shown is from ${timeText(sinceMs)}, ${duration(Math.max(1_000, Date.now() - sinceMs))} ago.`;
   return h(
     'div',
     { class: 'note bad' },
-    h('p', {}, mark('bad'), h('b', {}, 'Not updating. '), reason.text),
+    h('p', {}, mark('bad'), h('b', {}, 'Not updating. '), origin, reason.text),
     // A screen reader would otherwise read the age out every second.
     age && h('p', { 'aria-live': 'off' }, age),
     reason.fix !== '' && h('p', { class: 'quiet' }, reason.fix),

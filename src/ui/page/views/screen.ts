@@ -2,11 +2,14 @@
 import type { HostAnswer, RouteEntry } from '../../../api/answers.ts';
 import type { Problem } from '../../../api/status.ts';
 import type { NetworkView } from '../../network-view.ts';
+import type { Snapshot } from '../model/changes.ts';
 import type { Cluster } from '../model/cluster.ts';
+import type { Flow } from '../model/flows.ts';
 import type { Folding, Row } from '../model/folding.ts';
 import type { Outdated } from '../model/freshness.ts';
 import type { Layout, Link } from '../model/layout.ts';
 import type { Route } from '../model/route.ts';
+import type { Silences } from '../model/silence.ts';
 import type { Query, Result } from '../server-client.ts';
 
 /** The response to the query `host`. Only the host that serves the web UI has `routes`. */
@@ -23,20 +26,24 @@ export type Diagnosis = 'why' | 'checks';
 export interface Run {
   /** What is examined, such as `db:5432 from 10.5.1.2`. */
   readonly subject: string;
-  /** The result, when it arrived, and the `stateDigest` of its start; null while the diagnosis runs. */
-  readonly end: { readonly result: Result<unknown>; readonly atMs: number; readonly state: string } | null;
+  readonly query: Query;
+  /** The result, when it arrived, and the cluster at the start; null while the diagnosis runs. */
+  readonly end: { readonly result: Result<unknown>; readonly atMs: number; readonly before: Snapshot } | null;
 }
 
 export interface Screen {
   readonly route: Route;
   readonly network: NetworkView;
   readonly cluster: Cluster;
+  /** The flow whose details are open. Its key differs from the route's once its outcome has changed. */
+  readonly flow: Flow | undefined;
   /** The status of the host whose details, or whose container's details, are open; null until it has arrived. */
   readonly host: Result<HostDetails> | null;
   /** The latest diagnosis of each kind since the details were opened. */
   readonly runs: Readonly<Partial<Record<Diagnosis, Run>>>;
   /** Set while the data is not current. */
   readonly outdated: Outdated | null;
+  readonly silences: Silences;
   /** The width of the view in pixels. */
   readonly width: number;
   /** Starts a diagnosis, in place of a running one of its kind. */

@@ -65,7 +65,7 @@ export function serviceMap(screen: Screen, { key, services }: Application): Cont
           h(
             'svg',
             { width, height, 'aria-hidden': 'true' },
-            lines.map(({ flow, path }) => line(screen.route, flow, path)),
+            lines.map(({ flow, path }) => line(screen, flow, path)),
           ),
           placed.map(({ node, place }) => placedNode(screen, node, place)),
         ),
@@ -90,9 +90,9 @@ function describe(flow: Flow): string {
  * The line of a flow, as a link for the pointer only. Keyboards and screen readers reach the flow through its
  * port label and the table.
  */
-function line(route: Route, flow: Flow, d: string): Content {
+function line({ route, flow: chosen }: Screen, flow: Flow, d: string): Content {
   const { key, client, server } = flow;
-  const isSelected = route.flow === key || [client.key, server.key].includes(route.service);
+  const isSelected = chosen?.key === key || [client.key, server.key].includes(route.service);
   return h(
     'a',
     {
@@ -114,7 +114,7 @@ function placedNode(screen: Screen, node: GraphNode, { x, y }: Point): Content {
   const [outcome, other] = distinct(failures.map((flow) => flow.outcome.replace('-', ' ')));
   return h(
     'div',
-    { key: node.key, class: isChosen(screen.route, node) ? 'placed chosen' : 'placed', style },
+    { key: node.key, class: isChosen(screen, node) ? 'placed chosen' : 'placed', style },
     box(screen, node),
     h(
       'div',
@@ -126,9 +126,9 @@ function placedNode(screen: Screen, node: GraphNode, { x, y }: Point): Content {
 }
 
 /** Whether the open details are those of this box, of one of its containers, or of a line that ends at it. */
-function isChosen(route: Route, { key, service, ports }: GraphNode): boolean {
+function isChosen({ route, flow: chosen }: Screen, { key, service, ports }: GraphNode): boolean {
   const hasContainer = service?.containers.some((each) => containerKey(each) === route.container) ?? false;
-  const hasFlow = ports.some(({ flows }) => flows.some((flow) => flow.key === route.flow));
+  const hasFlow = ports.some(({ flows }) => flows.some((flow) => flow.key === chosen?.key));
   return key === route.service || hasContainer || hasFlow;
 }
 
