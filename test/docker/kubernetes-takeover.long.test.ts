@@ -161,7 +161,7 @@ describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
   test("the current patch then gives the pods back to flannel's plugin", async () => {
     await cluster.node('node-a').shell('rm /etc/cni/net.d/10-flannel.conflist');
     await expectSeamless(async () => {
-      await cluster.followPage('kube-flannel.md', 'restores the init containers');
+      await cluster.followPage('../../CHANGELOG.md', 'restores the init containers');
       await setStrategy(ALL_AT_ONCE);
       await cluster.rolledOut();
     });

@@ -143,7 +143,7 @@ export const KUBERNETES_PROBLEMS = {
     text: ({ directory }) =>
       `${directory} has no CNI configuration for new pods, and with --flannel-cni the agent writes none.`,
     fix: () =>
-      `Delete the agent's pod, so that flannel's init containers run again. If the DaemonSet has none, see "Restore flannel's init containers" in docs/guides/kube-flannel.md.`,
+      `Delete the agent's pod, so that flannel's init containers run again. If the DaemonSet has none, see "From the takeover of 0.7.0" in CHANGELOG.md.`,
   }),
   'pods-not-forwarded': define({
     title: 'Node does not forward the packets of pods',

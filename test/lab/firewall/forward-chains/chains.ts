@@ -132,7 +132,7 @@ function service(random: Random): Partial<Rule> {
   ]);
 }
 
-/** Whether a rule has a condition that the agent does not evaluate, as docs/reference/limits.md lists them. */
+/** Whether a rule has a condition that the agent does not evaluate, as docs/internals/firewall.md lists them. */
 export function hasUnevaluatedCondition({ rules }: Chain): boolean {
   return rules.some(({ src, dst, ports, isSyn, rate }) => [src, dst, ports].includes('set') || isSyn || rate);
 }
