@@ -3,7 +3,7 @@ import type { CommandSpec } from '../command-tree.ts';
 import { switchOption, YES } from '../options.ts';
 import { leaveProject } from '../spread/exit/leave.ts';
 import { undoSpread } from '../spread/exit/undo.ts';
-import { lockProject } from '../spread/move/lock.ts';
+import { lockProject } from '../spread/host/lock.ts';
 import { applyPlacement, DRY_RUN, PLACEMENT_EXAMPLES, PLACEMENT_OPTIONS, WAIT_MS } from '../spread/place.ts';
 import { usageError } from '../usage-errors.ts';
 

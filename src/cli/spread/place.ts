@@ -6,13 +6,14 @@ import { listItems } from '../../config/user-input.ts';
 import { readPendingMove } from '../../services/data/move-record.ts';
 import type { Context } from '../context.ts';
 import { DEFAULT_WAIT_MS, type OptionSpec, switchOption } from '../options.ts';
-import { Docker } from './docker.ts';
-import { readProjectFiles } from './files.ts';
-import { lockProject } from './move/lock.ts';
+import { Docker } from './host/docker.ts';
+import { lockProject } from './host/lock.ts';
+import { recreationRisks } from './host/own-files.ts';
+import { type Spread, survey } from './host/survey.ts';
 import { planDespite } from './move/pending.ts';
 import { discardMove } from './move/staging.ts';
-import { recreationRisks } from './own-files.ts';
-import { assignmentText, parseAssignments } from './placement.ts';
+import { readProjectFiles } from './project/files.ts';
+import { assignmentText, parseAssignments } from './project/placement.ts';
 import {
   confirmRisks,
   dryRunReport,
@@ -20,8 +21,7 @@ import {
   reserveAndStart,
   startReport,
   writePlacement,
-} from './steps.ts';
-import { type Spread, survey } from './survey.ts';
+} from './start/steps.ts';
 
 /**
  * The default time limit for waiting, which is long enough to type the command on the next host, and for that host to

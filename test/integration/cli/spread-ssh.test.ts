@@ -4,8 +4,8 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { expect, test } from 'vitest';
+import { Ssh } from '../../../src/cli/spread/host/ssh.ts';
 import { socketOf } from '../../../src/cli/spread/move/remote-api.ts';
-import { Ssh } from '../../../src/cli/spread/move/ssh.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
 
 /** An `ssh` whose login runs `script`, and then the command in a session of its own, as a server does. */

@@ -17,11 +17,15 @@ import { lastList } from '../../../src/agent/extras/applications/last-list.ts';
 import { loadClock } from '../../../src/agent/membership/clock-file.ts';
 import { refreshDropIn } from '../../../src/cli/docker/refresh-drop-in.ts';
 import { isUnedited } from '../../../src/cli/service/unit-text.ts';
-import { overridePath, readProjectFiles, readStoredPlacement } from '../../../src/cli/spread/files.ts';
-import { recordOfOverride } from '../../../src/cli/spread/history.ts';
-import { parseAssignments, place } from '../../../src/cli/spread/placement.ts';
-import { parseProject } from '../../../src/cli/spread/project.ts';
-import type { Layout } from '../../../src/cli/spread/storage.ts';
+import type { Layout } from '../../../src/cli/spread/plan/storage.ts';
+import {
+  overridePath,
+  readProjectFiles,
+  readStoredPlacement,
+} from '../../../src/cli/spread/project/files.ts';
+import { recordOfOverride } from '../../../src/cli/spread/project/history.ts';
+import { parseAssignments, place } from '../../../src/cli/spread/project/placement.ts';
+import { parseProject } from '../../../src/cli/spread/project/project.ts';
 import { CONFIRMATIONS_FORMAT } from '../../../src/cluster/lists/confirmations-file.ts';
 import { appliedCommandsFile } from '../../../src/cluster/replica/applied-commands-file.ts';
 import { readLeaseCache } from '../../../src/cluster/state/leases/lease-cache.ts';

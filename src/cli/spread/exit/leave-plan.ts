@@ -2,12 +2,11 @@
 import { shortList } from '../../../lib/errors.ts';
 import { isAnonymousVolume } from '../../../runtime/containers/data-mounts.ts';
 import type { PendingMove } from '../../../services/data/move-record.ts';
-import type { ComposeContainer } from '../docker.ts';
-import type { Facts } from '../facts.ts';
+import type { ComposeContainer } from '../host/docker.ts';
+import type { Facts } from '../host/facts.ts';
 import { abandonmentRisk, isUnfinished } from '../move/pending.ts';
-import { writtenMounts } from '../orphans.ts';
-import { enabledServices, rejectConflicts } from '../placement.ts';
-import { reservableNetworks, whyUnprotected } from '../reservations.ts';
+import { writtenMounts } from '../plan/orphans.ts';
+import { reservableNetworks, whyUnprotected } from '../plan/reservations.ts';
 import {
   allMounts,
   dataText,
@@ -16,7 +15,8 @@ import {
   MOVING_GUIDE,
   mayHoldData,
   sourceText,
-} from '../storage.ts';
+} from '../plan/storage.ts';
+import { enabledServices, rejectConflicts } from '../project/placement.ts';
 
 export interface AnonymousVolume {
   readonly name: string;

@@ -3,16 +3,16 @@ import type { Container } from '../../../api/applications.ts';
 import { hasPolicy, limitsEgress } from '../../../config/restrictions.ts';
 import { groupBy } from '../../../lib/collections/group-by.ts';
 import { shortList } from '../../../lib/errors.ts';
-import type { ComposeContainer } from '../docker.ts';
-import type { Facts } from '../facts.ts';
-import { formerService } from '../history.ts';
-import { clusterNetworks, isOnNetwork, namedNetwork, projectContainers } from '../networks.ts';
-import { orphanNotices } from '../orphans.ts';
-import { type Conflict, type Placement, rejectConflicts } from '../placement.ts';
-import { planSpread } from '../plan.ts';
-import { keysOf } from '../project.ts';
-import { dataText, MOVING_GUIDE } from '../storage.ts';
-import { NO_CLUSTER } from '../survey.ts';
+import type { ComposeContainer } from '../host/docker.ts';
+import type { Facts } from '../host/facts.ts';
+import { NO_CLUSTER } from '../host/survey.ts';
+import { clusterNetworks, isOnNetwork, namedNetwork, projectContainers } from '../plan/networks.ts';
+import { orphanNotices } from '../plan/orphans.ts';
+import { planSpread } from '../plan/plan.ts';
+import { dataText, MOVING_GUIDE } from '../plan/storage.ts';
+import { formerService } from '../project/history.ts';
+import { type Conflict, type Placement, rejectConflicts } from '../project/placement.ts';
+import { keysOf } from '../project/project.ts';
 
 /** The facts as if all services were placed on this host. Unlike in `Facts`, `claims` includes services that run here. */
 export interface UndoFacts extends Facts {

@@ -4,17 +4,17 @@
  */
 import { RESERVATION_LABEL } from '../../../config/domain.ts';
 import type { Context } from '../../context.ts';
-import type { Docker } from '../docker.ts';
-import type { Facts } from '../facts.ts';
-import { removePlacement, restoreEnvFile } from '../files.ts';
+import type { Docker } from '../host/docker.ts';
+import type { Facts } from '../host/facts.ts';
+import { keptByCompose, largeContainers, lossRisks } from '../host/own-files.ts';
+import { readClaims, survey } from '../host/survey.ts';
 import { unfinishedConflict } from '../move/pending.ts';
 import { discardMove } from '../move/staging.ts';
-import { OVERRIDE_FILE } from '../override.ts';
-import { keptByCompose, largeContainers, lossRisks } from '../own-files.ts';
-import { enabledServices, rejectConflicts } from '../placement.ts';
-import { keysOf } from '../project.ts';
-import { confirmRisks } from '../steps.ts';
-import { readClaims, survey } from '../survey.ts';
+import { removePlacement, restoreEnvFile } from '../project/files.ts';
+import { OVERRIDE_FILE } from '../project/override.ts';
+import { enabledServices, rejectConflicts } from '../project/placement.ts';
+import { keysOf } from '../project/project.ts';
+import { confirmRisks } from '../start/steps.ts';
 import { dryRunReport } from './report.ts';
 import { planUndo, requireOnlyHost, type UndoPlan } from './undo-plan.ts';
 import { readWholeProject, type WholeProject } from './whole-project.ts';

@@ -6,13 +6,13 @@ import { entriesOf } from '../../../lib/files/directory.ts';
 import { type PendingMove, readPendingMove } from '../../../services/data/move-record.ts';
 import type { Context } from '../../context.ts';
 import { DEFAULT_WAIT_MS } from '../../options.ts';
-import { Docker } from '../docker.ts';
-import { projectOfOverride } from '../env-file.ts';
-import type { Facts } from '../facts.ts';
-import { overridePath, type ProjectFiles, readProjectFiles } from '../files.ts';
+import { Docker } from '../host/docker.ts';
+import type { Facts } from '../host/facts.ts';
+import { type Spread, survey } from '../host/survey.ts';
 import { DRY_RUN, WAIT_MS } from '../place.ts';
-import { rejectConflicts } from '../placement.ts';
-import { type Spread, survey } from '../survey.ts';
+import { projectOfOverride } from '../project/env-file.ts';
+import { overridePath, type ProjectFiles, readProjectFiles } from '../project/files.ts';
+import { rejectConflicts } from '../project/placement.ts';
 
 export interface WholeProject {
   readonly run: Spread;

@@ -1,14 +1,14 @@
 /** Decides which services move here, and whether the old host has their current data. Pure. */
 import { shortList } from '../../../lib/errors.ts';
 import { isPlacedHere } from '../../../services/data/placement-record.ts';
-import type { Facts } from '../facts.ts';
-import { formerService, placedElsewhere } from '../history.ts';
-import { formerHosts } from '../moves.ts';
-import { projectContainers } from '../networks.ts';
-import { type Conflict, localServices, type PlacedService } from '../placement.ts';
-import { scaleOf } from '../project.ts';
-import { dataText } from '../storage.ts';
-import { strayContainers } from '../stray-containers.ts';
+import type { Facts } from '../host/facts.ts';
+import { formerHosts } from '../plan/moves.ts';
+import { projectContainers } from '../plan/networks.ts';
+import { dataText } from '../plan/storage.ts';
+import { strayContainers } from '../plan/stray-containers.ts';
+import { formerService, placedElsewhere } from '../project/history.ts';
+import { type Conflict, localServices, type PlacedService } from '../project/placement.ts';
+import { scaleOf } from '../project/project.ts';
 import { type Arrival, pairsOf } from './mounts.ts';
 import type { RemoteContainer } from './old-host.ts';
 import { MANUAL_WAY } from './uses.ts';

@@ -2,14 +2,14 @@
 import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
 import { type PendingMove, readPendingMove } from '../../../services/data/move-record.ts';
 import { DEFAULT_WAIT_MS } from '../../options.ts';
-import { unmetDependencies } from '../dependencies.ts';
-import type { Facts } from '../facts.ts';
-import { type ProjectFiles, readProjectFiles } from '../files.ts';
-import { creationCommand } from '../networks.ts';
-import { type Conflict, localServices, type PlacedService, rejectConflicts } from '../placement.ts';
-import { type Plan, planSpread } from '../plan.ts';
-import { keysOf } from '../project.ts';
-import { type Spread, survey } from '../survey.ts';
+import type { Facts } from '../host/facts.ts';
+import { type Spread, survey } from '../host/survey.ts';
+import { creationCommand } from '../plan/networks.ts';
+import { type Plan, planSpread } from '../plan/plan.ts';
+import { type ProjectFiles, readProjectFiles } from '../project/files.ts';
+import { type Conflict, localServices, type PlacedService, rejectConflicts } from '../project/placement.ts';
+import { keysOf } from '../project/project.ts';
+import { unmetDependencies } from '../start/dependencies.ts';
 import {
   arrivalsOf,
   arrivingServices,

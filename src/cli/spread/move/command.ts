@@ -10,12 +10,15 @@
  */
 import { shortList } from '../../../lib/errors.ts';
 import type { PendingMove } from '../../../services/data/move-record.ts';
-import { readProjectFiles } from '../files.ts';
-import { creationWords } from '../networks.ts';
-import { largeContainers, ownFilesText, recreationRisks } from '../own-files.ts';
-import { localServices } from '../placement.ts';
-import type { Plan } from '../plan.ts';
-import { keysOf } from '../project.ts';
+import { lockProject } from '../host/lock.ts';
+import { largeContainers, ownFilesText, recreationRisks } from '../host/own-files.ts';
+import { Ssh } from '../host/ssh.ts';
+import type { Spread } from '../host/survey.ts';
+import { creationWords } from '../plan/networks.ts';
+import type { Plan } from '../plan/plan.ts';
+import { readProjectFiles } from '../project/files.ts';
+import { localServices } from '../project/placement.ts';
+import { keysOf } from '../project/project.ts';
 import {
   confirmRisks,
   dryRunReport,
@@ -23,18 +26,15 @@ import {
   reserveAndStart,
   startReport,
   writePlacement,
-} from '../steps.ts';
-import type { Spread } from '../survey.ts';
+} from '../start/steps.ts';
 import { type Checked, checkMove, type Move, type Mover, oldContainersOf } from './check.ts';
 import { provideImages } from './images.ts';
 import { installCopies } from './install.ts';
 import { Journal } from './journal.ts';
 import { keepFiles } from './kept-files.ts';
-import { lockProject } from './lock.ts';
 import { OldHost } from './old-host.ts';
 import { isSettled, movedServices, servicesOf } from './pending.ts';
 import { awaitRunning } from './running.ts';
-import { Ssh } from './ssh.ts';
 import { discardMove, discardStaging } from './staging.ts';
 import { copyAndStop, removeOldContainers, requireCurrentCopy, withOutcome } from './take-over.ts';
 import { releasingServices } from './taken.ts';

@@ -1,12 +1,12 @@
 /** Gets the images of a move, and compares them with those of the old containers. */
 import { isDeepStrictEqual } from 'node:util';
 import { EXIT, TsflannelError } from '../../../lib/errors.ts';
-import type { Docker, Image } from '../docker.ts';
-import type { ProjectFiles } from '../files.ts';
-import { buildersOf } from '../override.ts';
-import { localServices, type PlacedService, type Placement } from '../placement.ts';
-import { imageOf, keysOf } from '../project.ts';
-import { withoutOverride } from '../survey.ts';
+import type { Docker, Image } from '../host/docker.ts';
+import { withoutOverride } from '../host/survey.ts';
+import type { ProjectFiles } from '../project/files.ts';
+import { buildersOf } from '../project/override.ts';
+import { localServices, type PlacedService, type Placement } from '../project/placement.ts';
+import { imageOf, keysOf } from '../project/project.ts';
 import type { OldHost, RemoteContainer } from './old-host.ts';
 
 /** The values of `pull_policy` with which a start may replace an image that is present. */

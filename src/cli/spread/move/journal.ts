@@ -1,8 +1,8 @@
 /** A move of a project's data that is in progress, and its record on disk. */
 
 import { type PendingMove, writePendingMove } from '../../../services/data/move-record.ts';
-import type { ProjectFiles } from '../files.ts';
-import type { Plan } from '../plan.ts';
+import type { Plan } from '../plan/plan.ts';
+import type { ProjectFiles } from '../project/files.ts';
 import { isNearlyFull, type Site } from './destinations.ts';
 import { isGuarded } from './pending.ts';
 import { discardMove, discardStaging } from './staging.ts';

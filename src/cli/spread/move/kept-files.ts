@@ -1,8 +1,8 @@
 /** Keeps the files that an old container has outside its mounts, as an image on the old host. */
 import { shellWord } from '../../../lib/text/shell-word.ts';
 import { byteSize } from '../../text/format.ts';
-import { largeContainers } from '../own-files.ts';
-import type { Conflict } from '../placement.ts';
+import { largeContainers } from '../host/own-files.ts';
+import type { Conflict } from '../project/placement.ts';
 import type { Engine, OldHost, RemoteContainer, Source } from './old-host.ts';
 
 /** The most characters of a container's name that fit into an image's tag, beside its id. */

@@ -2,9 +2,8 @@
 import { isAbsolute } from 'node:path';
 import { classifyMount } from '../../../runtime/containers/data-mounts.ts';
 import { isAnonymousSource } from '../../../services/data/placement-record.ts';
-import type { ContainerMount, Volume } from '../docker.ts';
-import type { Facts } from '../facts.ts';
-import type { Conflict, PlacedService } from '../placement.ts';
+import type { ContainerMount, Volume } from '../host/docker.ts';
+import type { Facts } from '../host/facts.ts';
 import {
   boundPath,
   dataMounts,
@@ -14,7 +13,8 @@ import {
   mayHoldData,
   mountsOf,
   sourceText,
-} from '../storage.ts';
+} from '../plan/storage.ts';
+import type { Conflict, PlacedService } from '../project/placement.ts';
 import type { RemoteContainer } from './old-host.ts';
 import { isWithin, MANUAL_WAY } from './uses.ts';
 

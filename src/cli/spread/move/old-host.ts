@@ -22,13 +22,13 @@ import {
   parseVolume,
   remapsUsers,
   type Volume,
-} from '../docker.ts';
-import { reasonOf, runScript, type ScriptResult, type Shell } from '../session.ts';
-import { sourceText } from '../storage.ts';
+} from '../host/docker.ts';
+import { reasonOf, runScript, type ScriptResult, type Shell } from '../host/session.ts';
+import type { Ssh } from '../host/ssh.ts';
+import { sourceText } from '../plan/storage.ts';
 import { CopyFailed, type Listed, listOrigin } from './mirror.ts';
 import { IMPORT_EMPTY, type Origin, Reader } from './reader.ts';
 import { RemoteApi } from './remote-api.ts';
-import type { Ssh } from './ssh.ts';
 import { hostPath, type Use } from './uses.ts';
 
 const COMMAND_TIMEOUT_MS = 60_000;

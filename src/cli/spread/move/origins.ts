@@ -1,8 +1,8 @@
 /** Checks that the old host's data can be copied, while its services still run. */
 
 import type { Part, PendingMove } from '../../../services/data/move-record.ts';
-import { type Conflict, rejectConflicts } from '../placement.ts';
-import { reasonOf } from '../session.ts';
+import { reasonOf } from '../host/session.ts';
+import { type Conflict, rejectConflicts } from '../project/placement.ts';
 import { isOutside, type Site } from './destinations.ts';
 import { outermost, type Pair, refusal } from './mounts.ts';
 import type { OldHost, Source } from './old-host.ts';

@@ -1,10 +1,10 @@
 /** Says what a pending move means for the next `spread`. Pure. */
 import { shortList } from '../../../lib/errors.ts';
 import type { PendingMove } from '../../../services/data/move-record.ts';
-import type { Facts } from '../facts.ts';
-import { type Conflict, localServices, type PlacedService, rejectConflicts } from '../placement.ts';
-import { type Plan, planSpread } from '../plan.ts';
-import { MOVING_GUIDE } from '../storage.ts';
+import type { Facts } from '../host/facts.ts';
+import { type Plan, planSpread } from '../plan/plan.ts';
+import { MOVING_GUIDE } from '../plan/storage.ts';
+import { type Conflict, localServices, type PlacedService, rejectConflicts } from '../project/placement.ts';
 import { restoreCommand } from './way-back.ts';
 
 /** The environment variable that lets Compose run despite `GUARD_LINE`. Only the move sets it. */

@@ -2,9 +2,9 @@
  * Finds what the local services need and this host lacks. Compose would report it only after the move has removed the old
  * containers. Pure.
  */
-import type { Facts } from '../facts.ts';
-import { clusterNetworks, usersOf } from '../networks.ts';
-import { type Conflict, localServices, type PlacedService } from '../placement.ts';
+import type { Facts } from '../host/facts.ts';
+import { clusterNetworks, usersOf } from '../plan/networks.ts';
+import { type Conflict, localServices, type PlacedService } from '../project/placement.ts';
 import { isWithin } from './uses.ts';
 
 /** Returns a conflict for each missing external network, external volume, and file of a secret or config. */

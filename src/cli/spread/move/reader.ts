@@ -6,8 +6,8 @@ import { randomBytes } from 'node:crypto';
 import { deadline, settlesWithin } from '../../../lib/async/deadline.ts';
 import { EXIT, TsflannelError } from '../../../lib/errors.ts';
 import { shellWord } from '../../../lib/text/shell-word.ts';
-import { reasonOf, type Session } from '../session.ts';
-import { AWAIT_SILENCE, type Ssh } from './ssh.ts';
+import { reasonOf, type Session } from '../host/session.ts';
+import { AWAIT_SILENCE, type Ssh } from '../host/ssh.ts';
 import { MANUAL_WAY } from './uses.ts';
 
 /** The directories that a host's programs and their libraries are in. */

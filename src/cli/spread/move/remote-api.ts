@@ -5,8 +5,8 @@ import { deadline, settlesWithin } from '../../../lib/async/deadline.ts';
 import { readBounded } from '../../../lib/async/read-bounded.ts';
 import { EXIT, messageOf, TsflannelError } from '../../../lib/errors.ts';
 import { openObject, type Parser, string } from '../../../lib/text/strict-json.ts';
-import type { Session } from '../session.ts';
-import type { Ssh } from './ssh.ts';
+import type { Session } from '../host/session.ts';
+import type { Ssh } from '../host/ssh.ts';
 
 const RESPONSE_BYTES_MAX: number = 32 << 20;
 const QUERY_TIMEOUT_MS = 120_000;

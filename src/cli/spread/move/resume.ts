@@ -2,8 +2,8 @@
 
 import type { OldContainer, Part, PendingMove } from '../../../services/data/move-record.ts';
 import { byteSize } from '../../text/format.ts';
-import type { Conflict } from '../placement.ts';
-import { MOVING_GUIDE, sourceText } from '../storage.ts';
+import { MOVING_GUIDE, sourceText } from '../plan/storage.ts';
+import type { Conflict } from '../project/placement.ts';
 import type { Listing } from './listing.ts';
 import type { OldHost, RemoteContainer } from './old-host.ts';
 

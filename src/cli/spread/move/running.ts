@@ -5,10 +5,10 @@ import { EXIT, TsflannelError } from '../../../lib/errors.ts';
 import { duration } from '../../../lib/text/duration.ts';
 import { printableLines } from '../../../lib/text/printable.ts';
 import { shellWord } from '../../../lib/text/shell-word.ts';
-import { isServer } from '../dependencies.ts';
-import type { ComposeContainer, Docker } from '../docker.ts';
-import type { PlacedService } from '../placement.ts';
-import type { Spread } from '../survey.ts';
+import type { ComposeContainer, Docker } from '../host/docker.ts';
+import type { Spread } from '../host/survey.ts';
+import type { PlacedService } from '../project/placement.ts';
+import { isServer } from '../start/dependencies.ts';
 
 /** How long a container without a health check must have run. A server that rejects its data exits sooner. */
 const STEADY_MS = 5_000;

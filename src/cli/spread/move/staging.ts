@@ -8,7 +8,7 @@ import { basename, join } from 'node:path';
 import { createDirectory } from '../../../lib/files/directory.ts';
 import { runTool } from '../../../linux/tools.ts';
 import { type Part, type PendingMove, writePendingMove } from '../../../services/data/move-record.ts';
-import type { Docker } from '../docker.ts';
+import type { Docker } from '../host/docker.ts';
 
 /** A shift of the modification time that is large enough for the resolution of every file system. */
 const TIME_SHIFT_MS = 2_000;

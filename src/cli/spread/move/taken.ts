@@ -2,10 +2,10 @@
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { createServer } from 'node:net';
-import type { ComposeContainer } from '../docker.ts';
-import type { Facts } from '../facts.ts';
-import { type Conflict, localServices, type PlacedService } from '../placement.ts';
-import type { Port } from '../project.ts';
+import type { ComposeContainer } from '../host/docker.ts';
+import type { Facts } from '../host/facts.ts';
+import { type Conflict, localServices, type PlacedService } from '../project/placement.ts';
+import type { Port } from '../project/project.ts';
 
 /** Checks what these `services` need against `all` containers of this host. */
 export async function takenConflicts(

@@ -2,10 +2,10 @@
 import { shortList } from '../../../lib/errors.ts';
 import type { Part } from '../../../services/data/move-record.ts';
 import { byteSize, table } from '../../text/format.ts';
-import { creationCommand, projectContainers, type Replacement } from '../networks.ts';
-import { removalCommand } from '../orphans.ts';
-import type { Plan } from '../plan.ts';
-import { hasData, sourceText } from '../storage.ts';
+import { creationCommand, projectContainers, type Replacement } from '../plan/networks.ts';
+import { removalCommand } from '../plan/orphans.ts';
+import type { Plan } from '../plan/plan.ts';
+import { hasData, sourceText } from '../plan/storage.ts';
 import type { Move } from './check.ts';
 import { servicesOf } from './pending.ts';
 

@@ -2,10 +2,10 @@
 import { shortList } from '../../../lib/errors.ts';
 import { isSystemPath } from '../../../runtime/containers/data-mounts.ts';
 import type { PendingMove } from '../../../services/data/move-record.ts';
-import type { ComposeContainer, Volume } from '../docker.ts';
-import { removalCommand } from '../orphans.ts';
-import type { Conflict } from '../placement.ts';
-import { boundPath, MOVING_GUIDE, overlap, sourceText } from '../storage.ts';
+import type { ComposeContainer, Volume } from '../host/docker.ts';
+import { removalCommand } from '../plan/orphans.ts';
+import { boundPath, MOVING_GUIDE, overlap, sourceText } from '../plan/storage.ts';
+import type { Conflict } from '../project/placement.ts';
 
 /** A container's mount, by its path on the host. */
 export interface Use {

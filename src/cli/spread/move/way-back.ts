@@ -4,12 +4,12 @@ import { shellWord } from '../../../lib/text/shell-word.ts';
 import { isAnonymousVolume } from '../../../runtime/containers/data-mounts.ts';
 import type { OldContainer, PendingMove } from '../../../services/data/move-record.ts';
 import { placeholderLabel } from '../../../services/data/placeholder.ts';
-import { COMPOSE_LABEL } from '../docker.ts';
-import type { Facts } from '../facts.ts';
-import { formerService } from '../history.ts';
-import { removalCommand } from '../orphans.ts';
-import { assignmentText, type PlacedService, type Placement } from '../placement.ts';
-import { imageOf, keysOf } from '../project.ts';
+import { COMPOSE_LABEL } from '../host/docker.ts';
+import type { Facts } from '../host/facts.ts';
+import { removalCommand } from '../plan/orphans.ts';
+import { formerService } from '../project/history.ts';
+import { assignmentText, type PlacedService, type Placement } from '../project/placement.ts';
+import { imageOf, keysOf } from '../project/project.ts';
 
 /**
  * The line that gives the old host its containers again, however far the move has come. It removes the placeholders,

@@ -1,12 +1,12 @@
 /** Facts for the plans of `spread`: the project `shop` on the hosts a, b and c, as host a sees it. */
 import type { Container } from '../../../../src/api/applications.ts';
 import type { NetworkEntry } from '../../../../src/api/networks.ts';
-import type { ComposeContainer } from '../../../../src/cli/spread/docker.ts';
-import type { Facts } from '../../../../src/cli/spread/facts.ts';
-import type { ClusterView } from '../../../../src/cli/spread/networks.ts';
-import { parseAssignments, place } from '../../../../src/cli/spread/placement.ts';
-import { type Plan, planSpread } from '../../../../src/cli/spread/plan.ts';
-import { parseProject } from '../../../../src/cli/spread/project.ts';
+import type { ComposeContainer } from '../../../../src/cli/spread/host/docker.ts';
+import type { Facts } from '../../../../src/cli/spread/host/facts.ts';
+import type { ClusterView } from '../../../../src/cli/spread/plan/networks.ts';
+import { type Plan, planSpread } from '../../../../src/cli/spread/plan/plan.ts';
+import { parseAssignments, place } from '../../../../src/cli/spread/project/placement.ts';
+import { parseProject } from '../../../../src/cli/spread/project/project.ts';
 import { userErrorOf } from '../../../../src/cli/text/output.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import type { Content } from '../../../../src/runtime/containers/data-mounts.ts';

@@ -1,15 +1,15 @@
 /** What a move concludes from listings, versions, images and the states of its new containers. */
 import { Readable } from 'node:stream';
 import { describe, expect, test, vi } from 'vitest';
-import type { ComposeContainer, Image } from '../../../../../src/cli/spread/docker.ts';
-import type { ProjectFiles } from '../../../../../src/cli/spread/files.ts';
+import type { ComposeContainer, Image } from '../../../../../src/cli/spread/host/docker.ts';
+import { largestDirectories } from '../../../../../src/cli/spread/host/own-files.ts';
 import { progressText } from '../../../../../src/cli/spread/move/copy.ts';
 import { isSameImage, provideImages } from '../../../../../src/cli/spread/move/images.ts';
 import { type Listing, readListing } from '../../../../../src/cli/spread/move/listing.ts';
 import type { Engine, RemoteContainer } from '../../../../../src/cli/spread/move/old-host.ts';
 import { progressIn, versionConflicts } from '../../../../../src/cli/spread/move/rsync.ts';
 import { faultOf } from '../../../../../src/cli/spread/move/running.ts';
-import { largestDirectories } from '../../../../../src/cli/spread/own-files.ts';
+import type { ProjectFiles } from '../../../../../src/cli/spread/project/files.ts';
 import { factsOf, localContainer } from '../samples.ts';
 
 describe('a listing', () => {

@@ -1,7 +1,6 @@
 /** The decisions of `spread --data-from` on host a, for the service `db` that comes from host b. */
 import { describe, expect, test } from 'vitest';
-import type { ContainerMount, Volume } from '../../../../../src/cli/spread/docker.ts';
-import { recordOf } from '../../../../../src/cli/spread/history.ts';
+import type { ContainerMount, Volume } from '../../../../../src/cli/spread/host/docker.ts';
 import {
   arrivalsOf,
   arrivingServices,
@@ -30,7 +29,8 @@ import {
 } from '../../../../../src/cli/spread/move/resume.ts';
 import { identityOf } from '../../../../../src/cli/spread/move/staging.ts';
 import { userConflict, writerConflict } from '../../../../../src/cli/spread/move/uses.ts';
-import { planSpread } from '../../../../../src/cli/spread/plan.ts';
+import { planSpread } from '../../../../../src/cli/spread/plan/plan.ts';
+import { recordOf } from '../../../../../src/cli/spread/project/history.ts';
 import type { Part, PendingMove } from '../../../../../src/services/data/move-record.ts';
 import { dbOn, factsOf, localContainer, mount, planOf, type Sample } from '../samples.ts';
 
