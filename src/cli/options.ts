@@ -212,3 +212,5 @@ export const TOKEN_VARIABLE = 'TSFLANNEL_TOKEN';
 export const CREDENTIALS_VARIABLE = 'TSFLANNEL_CREDENTIALS';
 /** Set by `--detach` for the background process, which then reports to its parent. Not an option. */
 export const DETACHED_VARIABLE = 'TSFLANNEL_DETACHED';
+/** Set by `spread --all` for the `spread` that it runs on another host, which then takes requests. Not an option. */
+export const WORKER_VARIABLE = 'TSFLANNEL_SPREAD_WORKER';

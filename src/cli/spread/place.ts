@@ -7,7 +7,7 @@ import { readPendingMove } from '../../services/data/move-record.ts';
 import type { Context } from '../context.ts';
 import { DEFAULT_WAIT_MS, type OptionSpec, switchOption } from '../options.ts';
 import { Docker } from './host/docker.ts';
-import { lockProject } from './host/lock.ts';
+import { lockProject, requireUnlocked } from './host/lock.ts';
 import { recreationRisks } from './host/own-files.ts';
 import { type Spread, survey } from './host/survey.ts';
 import { planDespite } from './move/pending.ts';
@@ -30,7 +30,7 @@ import {
 export const WAIT_MS: number = 10 * 60_000;
 
 export const DRY_RUN: OptionSpec<boolean> = switchOption('dry-run', 'only show the plan and the override');
-const CONTAINER_ADDRESSES: OptionSpec<readonly string[]> = {
+export const CONTAINER_ADDRESSES: OptionSpec<readonly string[]> = {
   name: 'container-addresses',
   hint: 'SERVICE,...',
   help: "let these names resolve to the containers' own addresses, not to a service address",
@@ -42,7 +42,7 @@ const SSH_DESTINATIONS: readonly RegExp[] = [
   /^(\w[\w.@-]{0,254}@)?(\w[\w.%-]{0,254}|[\w.]{0,4}:[\w.]{0,4}:[\w.:%-]{0,60})$/,
   /^ssh:\/\/(\w[\w.%-]{0,254}@)?(\w[\w.-]{0,254}|\[[\w.:%-]{2,64}\])(:\d{1,5})?$/,
 ];
-const DATA_FROM: OptionSpec<string> = {
+export const DATA_FROM: OptionSpec<string> = {
   name: 'data-from',
   hint: '[USER@]HOST',
   help: 'move the services that arrive here, with their data, from this host over SSH',
@@ -62,7 +62,7 @@ export const PLACEMENT_EXAMPLES: readonly string[] = [
 /** Starts the services that the placement in `words` assigns to this host. */
 export async function applyPlacement(context: Context, words: readonly string[]): Promise<void> {
   const destination = context.flags.get(DATA_FROM);
-  const run = await readArguments(context, words);
+  const run = await readArguments(context, words, context.flags.get(CONTAINER_ADDRESSES) ?? []);
   if (destination === undefined) return await placeWithoutData(run);
   const { placeWithData } = await import('./move/command.ts');
   await placeWithData(run, destination);
@@ -77,6 +77,7 @@ async function placeWithoutData(run: Spread): Promise<void> {
   const project = facts.placement.name;
   const pending = await readPendingMove(files.placements, project);
   await using _lock = pending === null || run.isDryRun ? null : await lockProject(files.directory);
+  if (pending === null && !run.isDryRun) await requireUnlocked(files.directory);
   let plan = planDespite(pending, facts);
   plan = { ...plan, risks: [...plan.risks, ...(await recreationRisks(docker, plan, files))] };
   for (const notice of plan.notices) output.remark(notice);
@@ -96,10 +97,13 @@ async function placeWithoutData(run: Spread): Promise<void> {
   output.report(startReport(plan, files));
 }
 
-async function readArguments(context: Context, words: readonly string[]): Promise<Spread> {
+export async function readArguments(
+  context: Context,
+  words: readonly string[],
+  withoutAddress: readonly string[],
+): Promise<Spread> {
   const { flags, output, terminal } = context;
   const waitMs = context.timeoutMs(WAIT_MS);
-  const withoutAddress = flags.get(CONTAINER_ADDRESSES) ?? [];
   const { node } = await context.ask('status', {}, DEFAULT_WAIT_MS);
   const { data: members } = await context.ask('members', {}, DEFAULT_WAIT_MS);
   const assignments = parseAssignments(words, members);

@@ -189,6 +189,19 @@ export class Docker {
     return { value: value.replaceAll('$$', '$'), separator };
   }
 
+  /**
+   * Has Compose parse one YAML document, and fill in the variables of the directory's `.env`. If a required variable is
+   * missing, none is filled in.
+   */
+  async yaml(directory: string, project: string, text: string): Promise<unknown> {
+    const args = ['compose', '--project-directory', directory, '--file', '-', 'config', '--format', 'json'];
+    const input = `name: ${JSON.stringify(project)}\nservices: {}\nx-document:\n${text.replace(/^/gm, '  ')}\n`;
+    const parse = (value: unknown): unknown => new Map(fieldsOf(value)).get('x-document');
+    return await this.#document(args, parse, {}, input).catch(() =>
+      this.#document([...args, '--no-interpolate'], parse, {}, input),
+    );
+  }
+
   /** The project as plain `docker compose` sees it with these further variables. */
   project(variables: Environment = {}): Promise<Project> {
     return this.#document(['compose', 'config', '--format', 'json'], parseProject, variables);

@@ -15,6 +15,8 @@ export interface Facts extends OverrideInput, FileUse {
   readonly placeholders: readonly Placeholder[];
   /** The project's other containers on this host. */
   readonly containers: readonly ComposeContainer[];
+  /** The containers that `spread --all` removes once their services work elsewhere. They are not in `containers`. */
+  readonly departing?: readonly ComposeContainer[];
   /** The text of the existing Compose override file that `spread` has generated; empty if there is none. */
   readonly earlierOverride: string;
   /** What the last `spread` on this host has decided; null before the first. */

@@ -1,4 +1,4 @@
-/** Keeps two commands from working on one project's move at once. */
+/** Keeps two commands from working on one project at once. */
 import { open } from 'node:fs/promises';
 import { EXIT, TsflannelError } from '../../../lib/errors.ts';
 
@@ -14,7 +14,12 @@ export async function lockProject(directory: string): Promise<AsyncDisposable> {
   throw TsflannelError.of(
     'cannot-spread',
     EXIT.conflict,
-    `Another "tsflannel spread" is moving data into ${directory}.`,
+    `Another "tsflannel spread" is moving data into, or deploying, ${directory}.`,
     'Wait until it has ended.',
   );
+}
+
+/** Throws like `lockProject`, but keeps no lock. */
+export async function requireUnlocked(directory: string): Promise<void> {
+  await using _lock = await lockProject(directory);
 }

@@ -103,16 +103,21 @@ export async function recreationRisks(
   );
 }
 
-/** Those of these containers that `docker compose up` would keep, with the user's `files` and `override`. None if it fails. */
-export async function keptByCompose(
+/**
+ * Those of these containers that `docker compose up` would keep, with the user's `files` and `override`. None if it fails.
+ * With `services`, Compose looks only at those and their dependencies.
+ */
+export async function keptByCompose<T extends Pick<OwnFiles, 'container'>>(
   shell: Shell,
   files: readonly string[],
   override: string,
-  containers: readonly OwnFiles[],
-): Promise<readonly OwnFiles[]> {
+  containers: readonly T[],
+  services: readonly string[] = [],
+): Promise<readonly T[]> {
+  const selection = services.length === 0 ? '' : ` -- ${services.map(shellWord).join(' ')}`;
   const options = [...files, '-'].map((file) => shellWord(`--file=${file}`)).join(' ');
   const { code, output } = await shell(
-    `printf %s ${shellWord(override)} | docker compose --dry-run --ansi=never --progress=plain ${options} up --no-start --no-build --pull=never 2>&1`,
+    `printf %s ${shellWord(override)} | docker compose --dry-run --ansi=never --progress=plain ${options} up --no-start --no-build --pull=never${selection} 2>&1`,
   );
   const changed = [...output.matchAll(/Container (\S+) +(?:Recreat|Remov)/g)].map(([, name]) => name);
   return code === 0 ? containers.filter(({ container }) => !changed.includes(container)) : [];

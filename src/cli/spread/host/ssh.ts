@@ -39,6 +39,10 @@ const MARKER = 'tsflannel-output-follows';
 /** A script that waits until the heartbeats of `hold` have ended, or have been missing for 40 seconds. */
 export const AWAIT_SILENCE = 'while [ -n "$(timeout 40 head -c 1)" ]; do :; done';
 
+export const LOGIN_REFUSED: RegExp = /Permission denied \(|Too many authentication/;
+export const KEY_ADVICE =
+  'Under sudo, root often has no key. Log in to this host with "ssh -A", and run the command with "sudo --preserve-env=SSH_AUTH_SOCK". A password works only on a terminal.';
+
 export class Ssh implements Disposable {
   readonly destination: string;
   readonly #environment: Environment;
@@ -58,6 +62,12 @@ export class Ssh implements Disposable {
   /** Starts a command, which is killed if the connection is lost. Throws TsflannelError (exit 1) if the login fails. */
   async start(words: readonly string[]): Promise<Session> {
     return await this.#startWatched(words, 'kill -KILL $$');
+  }
+
+  /** Starts a script that ends by itself when its input ends or falls silent. Throws like `start`. */
+  async startUnwatched(script: string): Promise<Session> {
+    await this.logIn();
+    return this.#spawn(script);
   }
 
   /**
@@ -134,8 +144,7 @@ export class Ssh implements Disposable {
   }
 
   #adviceFor(reason: string): string {
-    if (/Permission denied \(|Too many authentication/.test(reason))
-      return 'Under sudo, root often has no key. Log in to this host with "ssh -A", and run the command with "sudo --preserve-env=SSH_AUTH_SOCK". A password works only on a terminal.';
+    if (LOGIN_REFUSED.test(reason)) return KEY_ADVICE;
     if (/permission denied/i.test(reason)) return 'Name a user who may run "docker" there without sudo.';
     return `Make sure that "ssh ${this.destination} docker version" works for root on this host.`;
   }

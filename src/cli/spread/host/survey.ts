@@ -5,6 +5,7 @@ import { isSystemPath } from '../../../runtime/containers/data-mounts.ts';
 import { isAnonymousSource, type PlacementRecord } from '../../../services/data/placement-record.ts';
 import type { Context } from '../../context.ts';
 import { DEFAULT_WAIT_MS, type Environment } from '../../options.ts';
+import { type Assumptions, assume } from '../plan/assumptions.ts';
 import { plannedMounts } from '../plan/changes.ts';
 import { formerHosts } from '../plan/moves.ts';
 import { allMounts, dataText, type Storage } from '../plan/storage.ts';
@@ -20,7 +21,7 @@ import {
   place,
   requireServices,
 } from '../project/placement.ts';
-import { imageOf, keysOf } from '../project/project.ts';
+import { imageOf, keysOf, type Project } from '../project/project.ts';
 import { readSources } from './contents.ts';
 import type { ComposeContainer, Docker } from './docker.ts';
 import type { Facts } from './facts.ts';
@@ -38,6 +39,8 @@ export interface Spread extends Pick<Facts, 'words' | 'withoutAddress'> {
   readonly lacksAgent?: boolean;
   /** How long to wait for a network, or for the next service's dependencies. */
   readonly waitMs: number;
+  /** Set by `spread --all`, which starts the services itself, in step with the other hosts. */
+  readonly assumptions?: Assumptions;
 }
 
 /** An empty view of the cluster, for planning without an agent or for plain Compose. */
@@ -84,10 +87,9 @@ export async function survey(spread: Spread, files: ProjectFiles): Promise<Facts
     claims: await readClaims(spread, placement, local),
     ...(await readFileUse(files, placement.name, allLocal, record)),
   };
-  return {
-    ...facts,
-    storage: { sources, imageVolumes: await readImageVolumes(spread, images, files, facts) },
-  };
+  const imageVolumes = await readImageVolumes(spread, images, files, facts);
+  const present = { ...facts, storage: { sources, imageVolumes } };
+  return spread.assumptions === undefined ? present : assume(present, spread.assumptions);
 }
 
 async function readCluster({
@@ -181,11 +183,20 @@ export async function readClaims(
   return await context.ask('placements', { project: placement.name, services }, DEFAULT_WAIT_MS);
 }
 
-async function readPlacement(spread: Spread, files: FileList): Promise<Placement> {
-  const { context, docker, assignments, thisHost } = spread;
+/** The project with its enabled profiles, and with all profiles. `whole` is null if Compose cannot load that. */
+export async function loadProfiles(
+  docker: Docker,
+  files: FileList,
+): Promise<{ readonly enabled: Project; readonly whole: Project | null }> {
   const enabled = await docker.project(withoutOverride(files));
   // Loading all profiles at once may fail: they may exclude each other, or need files that only their users have.
   const whole = await docker.project({ ...withoutOverride(files), COMPOSE_PROFILES: '*' }).catch(() => null);
+  return { enabled, whole };
+}
+
+async function readPlacement(spread: Spread, files: FileList): Promise<Placement> {
+  const { context, docker, assignments, thisHost } = spread;
+  const { enabled, whole } = await loadProfiles(docker, files);
   if (whole === null)
     context.output.remark(
       'Compose cannot load all profiles together, so only the enabled profiles are placed.',

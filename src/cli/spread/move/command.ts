@@ -10,6 +10,7 @@
  */
 import { shortList } from '../../../lib/errors.ts';
 import type { PendingMove } from '../../../services/data/move-record.ts';
+import type { Report } from '../../text/output.ts';
 import { lockProject } from '../host/lock.ts';
 import { largeContainers, ownFilesText, recreationRisks } from '../host/own-files.ts';
 import { Ssh } from '../host/ssh.ts';
@@ -27,6 +28,7 @@ import {
   startReport,
   writePlacement,
 } from '../start/steps.ts';
+import { withLocalDependencies } from './arrivals.ts';
 import { type Checked, checkMove, type Move, type Mover, oldContainersOf } from './check.ts';
 import { provideImages } from './images.ts';
 import { installCopies } from './install.ts';
@@ -59,19 +61,35 @@ export async function placeWithData(spread: Spread, destination: string): Promis
   await docker.requireCompose();
   await using _lock = isDryRun ? null : await lockProject(process.cwd());
   using ssh = new Ssh(destination, terminal.environment, context.isInteractive);
-  const stamp = new Date()
-    .toISOString()
-    .replace(/[-:]|\..*/g, '')
-    .replace('T', '-');
   await using oldHost = new OldHost(ssh);
-  const run: Mover = { ...spread, oldHost, stamp };
+  const run: Mover = { ...spread, oldHost, stamp: newStamp() };
 
-  const shown = await checkMove(run, false);
-  const risks = [...risksOf(shown), ...(await ownFilesRisks(run, shown))];
+  const { shown, risks } = await previewMove(run);
   for (const notice of shown.plan.notices) output.remark(notice);
   if (isDryRun) return reportDryRun(run, shown, risks);
   output.remark(summaryText(run, shown));
   await confirmRisks(context, risks);
+  output.report(await carryOutMove(run, shown, risks));
+}
+
+export function newStamp(): string {
+  return new Date()
+    .toISOString()
+    .replace(/[-:]|\..*/g, '')
+    .replace('T', '-');
+}
+
+/** Checks a move without fetching an image, and returns it with the sentences to confirm. */
+export async function previewMove(
+  run: Mover,
+): Promise<{ readonly shown: Checked; readonly risks: readonly string[] }> {
+  const shown = await checkMove(run, false);
+  return { shown, risks: [...risksOf(shown), ...(await ownFilesRisks(run, shown))] };
+}
+
+/** Carries out a move whose `risks` the user has confirmed. Asks about any new one. */
+export async function carryOutMove(run: Mover, shown: Checked, risks: readonly string[]): Promise<Report> {
+  const { context, docker, oldHost } = run;
   if (shown.move !== null)
     await provideImages(docker, oldHost, shown.plan.placement, shown.files, oldContainersOf(shown.move));
   await provideNetworks(run, shown.plan, await createOnOldHost(run, shown));
@@ -79,8 +97,9 @@ export async function placeWithData(spread: Spread, destination: string): Promis
   // Check again, because the networks now have addresses, and anything else may have changed during the wait.
   const checked = await checkMove(run, true);
   await confirmRisks(context, risksOf(checked), risks);
-  if (checked.move === null) await startWithoutMove(run, checked);
-  else await moveAndStart(run, checked, checked.move);
+  return await (checked.move === null
+    ? startWithoutMove(run, checked)
+    : moveAndStart(run, checked, checked.move));
 }
 
 function risksOf({ plan, move }: Checked): readonly string[] {
@@ -143,7 +162,7 @@ async function createOnOldHost(
   return created;
 }
 
-async function startWithoutMove(run: Mover, { plan, files, earlier }: Checked): Promise<void> {
+async function startWithoutMove(run: Mover, { plan, files, earlier }: Checked): Promise<Report> {
   await writePlacement(run, plan, files);
   // An earlier command may have moved the data, and ended before the services worked.
   const isMoved = earlier !== null && isSettled(earlier, plan);
@@ -151,7 +170,7 @@ async function startWithoutMove(run: Mover, { plan, files, earlier }: Checked): 
   if (earlier !== null) await discardMove(run.docker, files.placements, plan.placement.name, earlier);
   if (!isMoved) await reserveAndStart(run, plan);
   const { document, text } = startReport(plan, files);
-  run.context.output.report({ document: { ...document, move: null }, text: `${text}\n\n${REMINDER}` });
+  return { document: { ...document, move: null }, text: `${text}\n\n${REMINDER}` };
 }
 
 /** Starts the placement, and waits until the moved services work. Otherwise throws an error with the ways on and back. */
@@ -165,7 +184,7 @@ async function startMoved(run: Mover, plan: Plan, move: PendingMove): Promise<vo
   );
   try {
     if (releasing.length > 0) await run.docker.compose(['stop', '--', ...keysOf(releasing)]);
-    await reserveAndStart(run, plan);
+    await reserveAndStart(run, plan, withLocalDependencies(plan, moved));
     await awaitRunning(run, placement.name, moved);
   } catch (error) {
     const created = await run.docker.containers(`project=${placement.name}`);
@@ -174,7 +193,7 @@ async function startMoved(run: Mover, plan: Plan, move: PendingMove): Promise<vo
   }
 }
 
-async function moveAndStart(run: Mover, { plan, files, earlier }: Checked, move: Move): Promise<void> {
+async function moveAndStart(run: Mover, { plan, files, earlier }: Checked, move: Move): Promise<Report> {
   const { context, docker, oldHost } = run;
   const { record, site, source } = move;
   const { placement } = plan;
@@ -207,8 +226,8 @@ async function moveAndStart(run: Mover, { plan, files, earlier }: Checked, move:
   await discardMove(docker, files.placements, placement.name, journal.move);
   const { document, text } = startReport(plan, files);
   const done = { ...move, record: { ...record, parts: journal.move.parts } };
-  context.output.report({
+  return {
     document: { ...document, move: moveDocument(plan, done) },
     text: `${text}\n\n${nextSteps(plan, move)}`,
-  });
+  };
 }

@@ -10,7 +10,7 @@ import { imageOf, keysOf } from '../project/project.ts';
 import type { OldHost, RemoteContainer } from './old-host.ts';
 
 /** The values of `pull_policy` with which a start may replace an image that is present. */
-const REFRESHING_POLICY: RegExp = /^(always|daily|weekly|every_)/;
+export const REFRESHING_POLICY: RegExp = /^(always|daily|weekly|every_)/;
 
 /**
  * Whether two images have the same content, or are one image's variants for two platforms. Their ids do not tell,

@@ -62,9 +62,11 @@ export async function awaitRunning(
   for (let isFirst = true; services.length > 0; isFirst = false) {
     const containers = await docker.containers(`project=${project}`);
     const faults = services.flatMap((service) => {
-      const container = containers.find((each) => each.service === service.key);
-      const fault = faultOf(service, container, Date.now());
-      return fault === null ? [] : { ...fault, service: service.key, container };
+      const own = containers.filter((each) => each.service === service.key);
+      return (own.length > 0 ? own : [undefined]).flatMap((container) => {
+        const fault = faultOf(service, container, Date.now());
+        return fault === null ? [] : { ...fault, service: service.key, container };
+      });
     });
     const fault = faults.find(({ isFinal }) => isFinal) ?? faults[0];
     if (fault === undefined) return;
@@ -77,7 +79,7 @@ export async function awaitRunning(
     }
     if (isFirst)
       context.output.remark(
-        `Waiting up to ${duration(waitMs)} for ${faults.map((each) => each.service).join(', ')} to work`,
+        `Waiting up to ${duration(waitMs)} for ${[...new Set(faults.map((each) => each.service))].join(', ')} to work`,
       );
     await pause(POLL_MS, timeout);
   }

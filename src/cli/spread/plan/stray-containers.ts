@@ -77,6 +77,15 @@ export function strayConflicts(facts: Facts): readonly Conflict[] {
   return facts.placement.services.flatMap((service) => serviceConflicts(facts, service));
 }
 
+/** Whether a service has data that must move with it, by the Compose file or by its containers on this host. */
+export function hasOwnData(facts: Facts, service: PlacedService): boolean {
+  const containers = facts.containers.filter((container) => container.service === service.key);
+  return (
+    dataText(facts, service) !== undefined ||
+    (!isPerHost(service) && containers.some((each) => writtenMounts(facts, each).length > 0))
+  );
+}
+
 function serviceConflicts(facts: Facts, service: PlacedService): readonly Conflict[] {
   const { thisHost } = facts.placement;
   const containers = facts.containers.filter((container) => container.service === service.key);
@@ -93,9 +102,7 @@ function serviceConflicts(facts: Facts, service: PlacedService): readonly Confli
   const strays = data !== undefined && service.isEnabled ? strayContainers(facts, service) : [];
   if (leaving.length === 0 && strays.length === 0) return [];
 
-  const keepsData =
-    data !== undefined ||
-    (!isPerHost(service) && containers.some((each) => writtenMounts(facts, each).length > 0));
+  const keepsData = hasOwnData(facts, service);
   const copies = [...here, ...remoteCopies(facts, service)];
   const placedOn = formerService(facts, service)?.hosts ?? [];
   const hasSecondCopy =

@@ -101,6 +101,12 @@ export function readOverride(placement: Placement, text: string): EarlierOverrid
   };
 }
 
+/** The arguments of the command that has written an override; null if `text` is no override. */
+export function wordsOfOverride(text: string): readonly string[] | null {
+  const [line = ''] = text.split(/\r?\n/, 1);
+  return line.startsWith(`${OVERRIDE_MARK} `) ? line.slice(OVERRIDE_MARK.length + 1).split(' ') : null;
+}
+
 /**
  * The line that replaces an external network or volume that only other hosts need, because Compose requires these to
  * exist even for services with `scale: 0`. The placeholder has its own name, so that `down --volumes` cannot remove the

@@ -45,11 +45,18 @@ const variables: Parser<readonly string[]> = (value) =>
 /** An entry of a service's `secrets` or `configs`. */
 const fileReference = section({ source: string, target: optional(path) });
 
+const build = section({
+  context: optional(path),
+  dockerfile: optional(path),
+  additional_contexts: optional(stringMap),
+  secrets: listOf(fileReference),
+});
+
 const service = section({
   image: optional(string),
   platform: optional(string),
   pull_policy: optional(string),
-  build: optional(section({ additional_contexts: optional(stringMap) })),
+  build: optional((value) => ({ ...build(value), settings: JSON.stringify(value) })),
   container_name: optional(string),
   hostname: optional(string),
   labels: optional(stringMap),
@@ -124,7 +131,7 @@ export const parseProject = section({
   services: keyed(serviceWithWords),
   jobs: keyed(section({})),
   secrets: keyed(section({ file: optional(path) })),
-  configs: keyed(section({ file: optional(path) })),
+  configs: keyed(section({ file: optional(path), content: optional(string) })),
   volumes: keyed(section({ ...resourceFields, labels: optional(stringMap) })),
   networks: keyed(
     section({

@@ -24,6 +24,15 @@ export interface Starter {
   readonly remark: (text: string) => void;
   /** How long to wait for the next service's dependencies. */
   readonly waitMs: number;
+  /** Ends the wait for dependencies. */
+  readonly signal?: AbortSignal;
+}
+
+/** A part of the local services, whose images are present. */
+export interface Selection {
+  readonly services: readonly PlacedService[];
+  /** The keys of those to recreate even if Compose sees no change. */
+  readonly outdated: readonly string[];
 }
 
 export const POLL_MS = 1_000;
@@ -31,17 +40,18 @@ export const POLL_MS = 1_000;
 const ADDRESS_WAIT_MS = 10_000;
 
 /**
- * Starts the local services in the order of their dependencies. Throws TsflannelError if Compose or a dependency fails
- * (exit 1), or a wait times out (exit 8).
+ * Starts the local services, or a selection of them, in the order of their dependencies. Throws TsflannelError if Compose
+ * or a dependency fails (exit 1), or a wait times out (exit 8).
  */
-export async function startServices(starter: Starter, plan: Plan): Promise<void> {
-  let pending = localServices(plan.placement);
+export async function startServices(starter: Starter, plan: Plan, selection?: Selection): Promise<void> {
+  let pending = selection?.services ?? localServices(plan.placement);
   while (pending.length > 0) {
     const wave = await awaitWave(starter, plan, pending);
     await awaitAddresses(starter, plan);
-    await startWave(starter, plan, wave);
+    await startWave(starter, plan, wave, selection);
     pending = pending.filter((service) => !wave.includes(service));
   }
+  if (selection !== undefined) return;
   const absent = absentServices(plan, await readApplications(starter));
   if (absent.length > 0)
     starter.remark(
@@ -74,6 +84,7 @@ async function awaitWave(
   const timeout = deadline(starter.waitMs);
   let shown: readonly string[] = [];
   for (;;) {
+    starter.signal?.throwIfAborted();
     const local = await starter.docker.containers(`project=${plan.placement.name}`);
     const seen: Observation = { pending, local, remote: await readApplications(starter) };
     const unmetOf = (service: PlacedService): readonly Unmet[] => unmetDependencies(plan, service, seen);
@@ -144,13 +155,20 @@ async function awaitAddresses(starter: Starter, { placement, cluster }: Plan): P
   await pollUntil(hasAddresses, deadline(ADDRESS_WAIT_MS), POLL_MS);
 }
 
-async function startWave({ docker }: Starter, plan: Plan, wave: readonly PlacedService[]): Promise<void> {
-  const builders = wave
+async function startWave(
+  { docker }: Starter,
+  plan: Plan,
+  wave: readonly PlacedService[],
+  selection?: Selection,
+): Promise<void> {
+  const builders = (selection === undefined ? wave : [])
     .flatMap((service) => buildersOf(plan.placement, service))
     .filter(({ isEnabled }) => isEnabled);
   // Containers are created without --no-deps, which would empty their label `depends_on`. DNS reads that label.
-  const create = ['up', '--no-start'];
-  const outdated = wave.filter((service) => isOnOldNetwork(plan, service));
+  const create = ['up', '--no-start', ...(selection === undefined ? [] : ['--no-build', '--pull=never'])];
+  const outdated = wave.filter(
+    (service) => isOnOldNetwork(plan, service) || selection?.outdated.includes(service.key),
+  );
   if (outdated.length > 0) await docker.compose([...create, '--force-recreate', '--', ...keysOf(outdated)]);
   await docker.compose([...create, '--', ...new Set(keysOf([...wave, ...builders]))]);
   await docker.compose([
@@ -169,7 +187,7 @@ async function startWave({ docker }: Starter, plan: Plan, wave: readonly PlacedS
  * Whether a service has a container on a network that is being replaced. Compose 2.26 keeps a container if only the name
  * of its network has changed.
  */
-function isOnOldNetwork({ containers, replacements }: Plan, { key }: PlacedService): boolean {
+export function isOnOldNetwork({ containers, replacements }: Plan, { key }: PlacedService): boolean {
   const oldNames = replacements.map(({ original }) => original.name);
   return containers.some(
     ({ service, networks }) => service === key && networks.some((name) => oldNames.includes(name)),

@@ -11,10 +11,10 @@ import { creationCommand } from '../plan/networks.ts';
 import { deviation, type Plan } from '../plan/plan.ts';
 import { changesFiles, overridePath, type ProjectFiles, writeFiles } from '../project/files.ts';
 import { OVERRIDE_FILE } from '../project/override.ts';
-import { enabledServices, localServices } from '../project/placement.ts';
+import { enabledServices, localServices, type PlacedService } from '../project/placement.ts';
 import { keysOf } from '../project/project.ts';
 import { updateReservations } from './reserve.ts';
-import { POLL_MS, startServices } from './start.ts';
+import { POLL_MS, type Starter, startServices } from './start.ts';
 
 export interface PlanReport extends Report {
   readonly document: object;
@@ -77,18 +77,39 @@ export async function provideNetworks(
   throw TsflannelError.of('timed-out', EXIT.timeout, text, needsVoter ? onVoter : 'See "tsflannel status".');
 }
 
-export async function reserveAndStart(run: Spread, plan: Plan): Promise<void> {
-  const { context, docker } = run;
-  const remark = (text: string): void => context.output.remark(text);
+/**
+ * Removes the containers that are in the way of a start, and reserves the unused network names, because that start may
+ * fail or be interrupted. Returns a warning for each name that is not reserved.
+ */
+export async function clearAndReserve({ context, docker }: Spread, plan: Plan): Promise<readonly string[]> {
   for (const name of plan.leftovers) {
     await docker.removeContainer(name);
-    remark(`Removed ${name}, which Compose created without ${OVERRIDE_FILE} and which has never run.`);
+    context.output.remark(
+      `Removed ${name}, which Compose created without ${OVERRIDE_FILE} and which has never run.`,
+    );
   }
   if (plan.placeholders.length > 0) await docker.removePlaceholders(plan.placement.name);
-  // Reserves the unused network names before the start, which may fail or be interrupted.
-  let warnings = await updateReservations(docker, plan);
+  return await updateReservations(docker, plan);
+}
+
+export function starterOf(run: Spread): Starter {
+  const { context } = run;
+  return { ...run, ask: context.ask.bind(context), remark: (text) => context.output.remark(text) };
+}
+
+/** Starts the local services. Under `spread --all` it starts only the `urgent` ones, and the others follow in their turn. */
+export async function reserveAndStart(
+  run: Spread,
+  plan: Plan,
+  urgent: readonly PlacedService[] = [],
+): Promise<void> {
+  const { context, docker } = run;
+  const remark = (text: string): void => context.output.remark(text);
+  let warnings = await clearAndReserve(run, plan);
+  if (run.assumptions !== undefined)
+    return await startServices(starterOf(run), plan, { services: urgent, outdated: [] });
   try {
-    await startServices({ ...run, ask: context.ask.bind(context), remark }, plan);
+    await startServices(starterOf(run), plan);
     // Retry the failed reservations, now that the project's containers have left their original networks.
     if (warnings.length > 0) warnings = await updateReservations(docker, plan);
   } finally {
