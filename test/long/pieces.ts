@@ -180,6 +180,13 @@ export const PIECES: readonly Piece[] = [
     ],
   },
   {
+    name: 'spread-all',
+    description:
+      'spread --all deploys, updates and moves PostgreSQL and an API under systemd, interrupted at each step',
+    longOnly: { 'docker/spread-all': ['integration/cli/spread-all', 'unit/cli/spread/'] },
+    needs: ['need_lab', 'need_docker', 'need_debian_compose', 'need_debian_ssh', 'need_example_root'],
+  },
+  {
     name: 'guides',
     description: 'the README and the guides in sequence on one cluster, and HTTPS with Pebble',
     longOnly: {
