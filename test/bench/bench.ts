@@ -37,6 +37,7 @@ import { measureRestricted } from './restricted.ts';
 import { measureSizes, sizesTable } from './sizes.ts';
 import { measureStarts } from './start.ts';
 import { compareWithSwarm, speedTable, swarmTables } from './swarm.ts';
+import { measureUpdates, updatesTable } from './updates.ts';
 import { measureWebUi, webUiTable } from './web-ui.ts';
 
 const { positionals, values } = parseArgs({
@@ -100,6 +101,7 @@ const operations = isAsked('operations') ? await measureOperations(values, progr
 const sizes = isAsked('sizes') ? await measureSizes(progress) : [];
 const database = isAsked('database') ? await measureDatabase(isShort, progress) : [];
 const moves = isAsked('moves') ? await measureMoves(values, progress) : [];
+const updates = isAsked('updates') ? await measureUpdates(progress) : [];
 const webUi = isAsked('web-ui') ? await measureWebUi(values, progress) : [];
 const fleetPlan = {
   ...(isShort ? SHORT_FLEET : WHOLE_FLEET),
@@ -139,6 +141,7 @@ const figures = {
   ...(sizes.length > 0 && { sizes }),
   ...(database.length > 0 && { database }),
   ...(moves.length > 0 && { moves }),
+  ...(updates.length > 0 && { updates }),
   ...(webUi.length > 0 && { webUi }),
   ...fleet,
   ...(fleetEvents.length > 0 && { fleetEvents }),
@@ -160,6 +163,7 @@ process.stderr.write(
     sizesTable(sizes) +
     databaseTable(database) +
     movesTable(moves) +
+    updatesTable(updates) +
     webUiTable(webUi) +
     fleetEventTable(fleetEvents) +
     nodesTable(nodes) +
