@@ -105,9 +105,9 @@ test("the Compose guide's application runs, and its nginx survives a new address
   timeout: 400_000,
 }, async () => {
   const inProject = (on: string, line: string): Promise<string> => host(on).shell(`cd visits; ${line}`);
-  const typed = commands('compose.md', 'Waiting for backend');
+  const typed = commands('deploying.md', 'Waiting for backend');
   expect([...typed, ...commands('compose.md', '--undo')]).toEqual(
-    expect.arrayContaining([...samples('compose.md')]),
+    expect.arrayContaining([...samples('compose.md'), ...samples('deploying.md')]),
   );
   const spreading = typed.map(async (command) => {
     const on = inLab(command.host);
@@ -237,13 +237,13 @@ test('Traefik serves two applications through audit, suggestion, redeploy and en
 
 test('moving a replica fails no request', async () => {
   await shell('c', 'sed -i s/v1/v2/ api/app.py');
-  expect(await failuresDuring(() => follow('moving.md', 'force api'))).toEqual([]);
+  expect(await failuresDuring(() => follow('deploying.md', 'force api'))).toEqual([]);
   await isServedBy(['a', 'c'], 'v2');
 });
 
 test('a database that moves keeps its rows', async () => {
   const before = await visit();
-  for (const words of ['--data-from', 'host-c=api --yes']) await follow('moving.md', words);
+  for (const words of ['--data-from', 'host-c=api --yes']) await follow('deploying.md', words);
   expect((await eventually('a visit', visit)).visit).toBeGreaterThan(before.visit);
 });
 

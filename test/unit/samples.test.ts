@@ -36,6 +36,7 @@ test('an ellipsis stands for several lines only if it is alone on its line', () 
 test.each([
   '../../README.md',
   'compose.md',
+  'deploying.md',
   'monitoring.md',
   'networks.md',
   'ports.md',
