@@ -118,7 +118,7 @@ describe.each(NFT_BUILDS)('written by the nft of %s', (_, distribution) => {
         watch: null,
         list: () => runTool(host, `nft list table ip ${NAME}`),
         onWrite: () => undefined,
-        onRewrite: () => undefined,
+        onRechecks: () => undefined,
         onRepair: () => undefined,
       });
       await writer.write([tableOf(['nas', 'web', agent.replaceAll(' ', '-')], ['nas.lan', 'web.lan'])]);

@@ -107,10 +107,16 @@ describe.each([
     const whole = await host.run(['unshare', '--net', 'sh', '-c', `nft -f - && ${list}`, ip], {
       input: NAMES.flatMap((name) => wanted[name]?.map((table) => tableText(name, table))).join(''),
     });
-    expect(await host.run(['sh', '-c', list, ip])).toBe(whole);
+    // nft lists a recreated set last.
+    const blocks = (text: string) =>
+      text
+        .trim()
+        .split(/\n+(?=\t?\w|\})/)
+        .sort();
+    expect(blocks(await host.run(['sh', '-c', list, ip]))).toEqual(blocks(whole));
   }
 
-  test('hosts that join, leave or change their MAC cause no table rewrite until a set is full', async () => {
+  test('hosts that join, leave or change their MAC cause no table rewrite, also when a set is full', async () => {
     await start();
     await write(tables(range(1, 20)));
     for (const wanted of [
@@ -119,14 +125,12 @@ describe.each([
       tables(range(3, 34)),
       tables(range(41, 72)),
       tables(range(41, 72), 1),
+      tables(range(41, 73)),
     ]) {
       await write(wanted);
       expect(replaced).toEqual([]);
       await expectHeld(wanted);
     }
-    await write(tables(range(41, 73)));
-    expect(replaced).toEqual(['tsflannel']);
-    await expectHeld(tables(range(41, 73)));
   });
 
   test.each([

@@ -7,7 +7,6 @@ import { OUTPUT } from '../../../src/linux/firewall/hooks.ts';
 import { baseChain, type Table } from '../../../src/linux/firewall/nft/nft-description.ts';
 import { NftSession } from '../../../src/linux/firewall/nft/nft-session.ts';
 import { NftTables } from '../../../src/linux/firewall/nft/nft-tables.ts';
-import { hashSet } from '../../../src/linux/firewall/nft/nft-text.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { eventually } from '../../support/eventually.ts';
 import { inNamespace } from '../../support/lab/in-namespace.ts';
@@ -175,17 +174,14 @@ test('removal spares foreign tables, whatever their name', async () => {
 });
 
 test('a set that is carried over keeps its elements when its table is replaced', async () => {
-  const withMembers = (members: readonly string[]): Table => {
-    const { sets, chains } = clientCheck(4);
-    return { family: 'ip', sets: [hashSet('tsf-members', 'ipv4_addr', members), ...sets], chains };
-  };
+  const { sets, chains } = clientCheck(4);
   const claim = start().claim(NAME);
-  await claim.set([withMembers(['10.0.0.1'])]);
+  await claim.set([{ family: 'ip', sets, chains }]);
   await nft(
     `add element ip ${NAME} ${SYN_SET} { 10.5.1.2 . 10.0.0.9 . 2049 expires 2h, 10.5.1.2 . 10.0.0.9 . 50051 }`,
   );
   replaced = [];
-  await claim.set([withMembers(['10.0.0.1', '10.0.0.2'])]);
+  await claim.set([{ family: 'ip', sets, chains: [...chains, baseChain('tsf-output', OUTPUT.dns, [])] }]);
   expect(replaced).toEqual([`ip ${NAME}`]);
   const listed = await nft(`list set ip ${NAME} ${SYN_SET}`);
   expect(listed).toMatch(/ 2049 .*expires [12]h/);

@@ -9,7 +9,7 @@ import { Worker } from '../../../lib/async/worker.ts';
 import { messageOf } from '../../../lib/errors.ts';
 import type { Log } from '../../../lib/logging/log.ts';
 import { cidrContains } from '../../../lib/net/cidr.ts';
-import type { Recheck, Table } from '../../../linux/firewall/nft/nft-description.ts';
+import type { Recheck } from '../../../linux/firewall/nft/nft-description.ts';
 import {
   type ConntrackEntry,
   CT_STATUS,
@@ -52,8 +52,7 @@ export class Rechecker {
     });
   }
 
-  /** Schedules the rechecks of a table that was written whole. */
-  noteRewrite({ rechecks = [] }: Table): void {
+  schedule(rechecks: readonly Recheck[]): void {
     for (const recheck of rechecks) this.#pending.set(JSON.stringify(recheck), { ...recheck });
     if (rechecks.length > 0) this.#worker.wake(DELAY_MS);
   }

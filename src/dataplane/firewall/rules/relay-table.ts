@@ -42,7 +42,7 @@ export function relayTables(family: FirewallFamily): readonly Table[] {
   if (relay === undefined) return [];
   const { ip, type } = FAMILY_WORDS[familyOf(family)];
   const { listenPort, peers, isOffered } = relay;
-  // The sets have no size, so that a host joins without replacing the table and resetting the counter.
+  // The sets have no size, so that a host joins without a rewrite of the rules, which would reset the counter.
   const set = (name: ObjectName, declaration: string, element: (peer: Peer) => string) => ({
     name,
     declaration: [`type ${declaration}`],

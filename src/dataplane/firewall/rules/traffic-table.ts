@@ -65,7 +65,7 @@ export function trafficTables(config: FirewallConfig, family: FirewallFamily): r
   if (counters.length === 0) return [];
   const { ip, type } = FAMILY_WORDS[familyOf(family)];
 
-  // The fixed set has no size, so that hosts join without the table being replaced. Few packets are looked up there.
+  // The fixed set has no size, so that hosts join without its being recreated. Few packets are looked up there.
   const sets = counters.flatMap((counter): readonly NamedSet[] => [
     growingSet(counter.name, type, [...counter.subnets.keys()]),
     expiringSet(busySet(counter), type, BUSY_SUBNETS_MAX, COUNTER_TIMEOUT),

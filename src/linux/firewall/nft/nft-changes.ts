@@ -18,28 +18,34 @@ interface Matched<T> {
 }
 
 /**
- * The commands that turn `before` into `after`; none if they are equal. Null if they differ in a hook, in a set's
- * declaration, or in a set of intervals, which nft may merge or split.
+ * The commands that turn `before` into `after`; none if they are equal. Null if they differ in a hook, in a set's type
+ * or flags, or in the size of a set that packets fill.
  */
 export function tableChanges(name: string, before: Table, after: Table): readonly string[] | null {
   if (after.sets.some(isCountdown)) return isDeepStrictEqual(before, after) ? [] : null;
   const sets = matchByName(before.sets, after.sets);
   const chains = matchByName(before.chains, after.chains);
-  if (changesHooks(chains) || !sets.kept.every((set) => canBecome(set.before, set.after))) return null;
+  if (changesHooks(chains) || !sets.kept.every(canChange)) return null;
 
   const { family } = after;
   const table = `${family} ${name}`;
-  const rewritten = chains.kept.filter((chain) => !onlyGrows(chain)).map((chain) => chain.after);
-  const appended = chains.kept
+  const edited = sets.kept.filter((set) => !needsRecreation(set));
+  const recreated = sets.kept.filter(needsRecreation).map((set) => set.after);
+  // The kernel deletes no set while a rule uses it.
+  const users = chainsUsing(recreated, before, after);
+  const others = chains.kept.filter((chain) => !users.includes(chain.after));
+  const rewritten = [...users, ...others.filter((chain) => !onlyGrows(chain)).map((chain) => chain.after)];
+  const appended = others
     .filter(onlyGrows)
     .map((chain) => ({ ...chain.after, rules: chain.after.rules.slice(chain.before.rules.length) }));
   return [
     ...[...rewritten, ...chains.removed].map((chain) => `flush chain ${table} ${chain.name}`),
     // Deletions come first: they make room in a set that is full.
-    ...sets.kept.flatMap((set) => elementCommand(`delete element ${table}`, set.before, set.after)),
-    ...declarations(name, { family, sets: sets.added, chains: chains.added }),
+    ...edited.flatMap((set) => elementCommand(`delete element ${table}`, set.before, set.after)),
+    ...deletions(table, recreated, []),
+    ...declarations(name, { family, sets: [...sets.added, ...recreated], chains: chains.added }),
     ...ruleCommands(table, [...rewritten, ...appended]),
-    ...sets.kept.flatMap((set) => elementCommand(`add element ${table}`, set.after, set.before)),
+    ...edited.flatMap((set) => elementCommand(`add element ${table}`, set.after, set.before)),
     ...deletions(table, sets.removed, chains.removed),
   ];
 }
@@ -53,11 +59,13 @@ export function tableRefill(name: string, before: Table, after: Table): readonly
   const table = `${after.family} ${name}`;
   const sets = matchByName(before.sets, after.sets);
   const chains = matchByName(before.chains, after.chains);
-  const filled = before.sets.filter((set) => !changesByItself(set));
+  const recreated = sets.kept.filter(needsRecreation).map((set) => set.before);
+  const filled = before.sets.filter((set) => !changesByItself(set) && !recreated.includes(set));
   const kept = after.chains.filter((chain) => !chains.added.includes(chain));
   return [
     `flush table ${table}`,
     ...filled.map((set) => `flush ${setKeyword(set)} ${table} ${set.name}`),
+    ...deletions(table, recreated, []),
     ...declarations(name, { ...after, chains: chains.added }),
     ...ruleCommands(table, kept),
     ...deletions(table, sets.removed, chains.removed),
@@ -96,9 +104,30 @@ function changesHooks({ added, removed, kept }: Matched<Chain>): boolean {
   return kept.some(({ before, after }) => !isDeepStrictEqual(before.base, after.base));
 }
 
-function canBecome(before: NamedSet, after: NamedSet): boolean {
-  if (!isDeepStrictEqual(before.declaration, after.declaration)) return false;
-  return !hasFlag(after, 'interval') || isDeepStrictEqual(before.elements, after.elements);
+function canChange(set: Matched<NamedSet>['kept'][number]): boolean {
+  if (!needsRecreation(set)) return true;
+  const withoutSize = ({ declaration }: NamedSet): readonly string[] =>
+    declaration.filter((line) => !line.startsWith('size '));
+  return !changesByItself(set.after) && isDeepStrictEqual(withoutSize(set.before), withoutSize(set.after));
+}
+
+/**
+ * Whether a set has to be deleted and declared again. Intervals are never edited or flushed: nft may merge or split them,
+ * and during such a commit some kernels miss an address that the set has both before and after.
+ */
+function needsRecreation({ before, after }: Matched<NamedSet>['kept'][number]): boolean {
+  if (!isDeepStrictEqual(before.declaration, after.declaration)) return true;
+  return hasFlag(after, 'interval') && !isDeepStrictEqual(before.elements, after.elements);
+}
+
+/** The chains of `after` that had a rule with one of these sets in `before`. */
+function chainsUsing(sets: readonly NamedSet[], before: Table, after: Table): readonly Chain[] {
+  if (sets.length === 0) return [];
+  const references = new Set(sets.map(({ name }) => `@${name}`));
+  const usesSet = (rule: string): boolean =>
+    rule.match(/@[\w-]+/g)?.some((reference) => references.has(reference)) ?? false;
+  const names = new Set(before.chains.filter(({ rules }) => rules.some(usesSet)).map(({ name }) => name));
+  return after.chains.filter(({ name }) => names.has(name));
 }
 
 function declarations(name: string, parts: Table): readonly string[] {

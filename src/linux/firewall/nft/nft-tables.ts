@@ -19,6 +19,7 @@ import { retryPauseMs } from '../retry-pause.ts';
 import type { RulesetWatch } from '../ruleset-watch.ts';
 import {
   type ObjectName,
+  type Recheck,
   spareName,
   TABLE_FAMILIES,
   TABLE_NAMES,
@@ -103,7 +104,7 @@ export class NftTables {
   readonly #listings = new ListingCache();
   readonly #repairs = new RecentRepairs();
   #repairer: Worker | null = null;
-  #onRewrite: ((table: Table) => void) | undefined;
+  #onRechecks: ((rechecks: readonly Recheck[]) => void) | undefined;
   #checkedGeneration: number | undefined;
   readonly #enqueue = serial();
 
@@ -147,7 +148,7 @@ export class NftTables {
         claim.outcome = combine(claim.outcome, 'updated');
         onWrite?.();
       },
-      onRewrite: (table) => this.#onRewrite?.(table),
+      onRechecks: (rechecks) => this.#onRechecks?.(rechecks),
       onRepair: (family) => {
         claim.outcome = 'repaired';
         this.#repairs.note([`${family} ${name}`]);
@@ -187,10 +188,10 @@ export class NftTables {
 
   /**
    * Repairs all tables after each change of this host's rules, and retries failed writes, until the result is closed.
-   * `onRewrite` is called for each table that is written whole, by a repair or by its claim.
+   * `onRechecks` is called after each write, by a repair or by a claim, with the rechecks that it has made due.
    */
-  keepRepaired(onRewrite?: (table: Table) => void): { close(): Promise<void> } {
-    this.#onRewrite = onRewrite;
+  keepRepaired(onRechecks?: (rechecks: readonly Recheck[]) => void): { close(): Promise<void> } {
+    this.#onRechecks = onRechecks;
     const run = async (): Promise<void> => {
       for (const claim of this.#claims) await this.#enqueue(() => this.#sync(claim));
     };

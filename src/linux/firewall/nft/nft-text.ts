@@ -81,7 +81,7 @@ export function sortedCidrs(cidrs: readonly Cidr[]): readonly Cidr[] {
 }
 
 /**
- * Sets with up to this many elements get no spare capacity. Replacing a table with such sets takes about a millisecond.
+ * Sets with up to this many elements get no spare capacity. Recreating such a set takes about a millisecond.
  */
 const SMALL_SET_MAX = 16;
 
@@ -93,13 +93,13 @@ export function hashSet(name: ObjectName, type: string, elements: readonly strin
 
 /**
  * The size of a set with this many elements. A large set has room for more, so that most hosts that join are added without
- * replacing the table (nft-changes.ts).
+ * recreating the set (nft-changes.ts).
  */
 function setSize(elements: number): number {
   return elements <= SMALL_SET_MAX ? elements : 2 ** Math.ceil(Math.log2(elements));
 }
 
-/** A set without a size, whose elements can change without its table being replaced. */
+/** A set without a size, whose elements can change without the set being recreated. */
 export function growingSet(name: ObjectName, type: string, elements: readonly string[]): NamedSet {
   return { name, declaration: [`type ${type}`], elements };
 }

@@ -20,6 +20,7 @@ import {
 import {
   type NamedSet,
   type ObjectName,
+  type Recheck,
   spareName,
   type Table,
   type TableFamily,
@@ -39,8 +40,8 @@ export interface TableWriterOptions {
   /** Lists the table of one family, as `NftTables.list` does. */
   readonly list: (family: TableFamily) => Promise<string | null>;
   readonly onWrite: () => void;
-  /** Called for each table that was written whole, and so may have been missing. */
-  readonly onRewrite: (table: Table) => void;
+  /** Called after a write with a table's rechecks: all if it was written whole and so may have been missing, else the new ones. */
+  readonly onRechecks: (rechecks: readonly Recheck[]) => void;
   /** Called after a write for each table that another program had damaged. */
   readonly onRepair: (family: TableFamily) => void;
 }
@@ -63,6 +64,7 @@ type Write =
       readonly commands: readonly string[];
       readonly version: number;
       readonly hooks: Known['hooks'];
+      readonly newRechecks: readonly Recheck[];
     }
   | {
       readonly kind: 'refill';
@@ -135,7 +137,9 @@ export class TableWriter {
     const versionsBefore = new Map(wanted.map((table) => [table, this.#versionOf(table.family)]));
     const done = await this.#run(planned, removals, wanted);
     this.#options.onWrite();
-    for (const { kind, table } of done) if (kind !== 'change') this.#options.onRewrite(table);
+    this.#options.onRechecks(
+      done.flatMap((write) => (write.kind === 'change' ? write.newRechecks : (write.table.rechecks ?? []))),
+    );
     let wasUndisturbed = true;
     for (const write of done) {
       const { table } = write;
@@ -180,7 +184,8 @@ export class TableWriter {
       return null;
     }
     if (commands === null || watch === null) return { kind: 'replace', table };
-    return { kind: 'change', table, commands, version: intact.version + 1, hooks: intact.hooks };
+    const newRechecks = addedRechecks(intact.table, table);
+    return { kind: 'change', table, commands, version: intact.version + 1, hooks: intact.hooks, newRechecks };
   }
 
   /** The script that adds the kernel's present elements to the sets that are carried over. */
@@ -301,6 +306,11 @@ function seemsIntact(listing: Listing, known: Known): boolean {
   return known.listing === null
     ? hasShapeOf(listing, known.table)
     : isDeepStrictEqual(listing, known.listing);
+}
+
+function addedRechecks(before: Table, after: Table): readonly Recheck[] {
+  const known = new Set(before.rechecks?.map((recheck) => JSON.stringify(recheck)));
+  return after.rechecks?.filter((recheck) => !known.has(JSON.stringify(recheck))) ?? [];
 }
 
 function replacements(tables: readonly Table[]): readonly Write[] {

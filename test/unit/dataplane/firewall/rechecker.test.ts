@@ -3,7 +3,7 @@ import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { isUnchecked, Rechecker } from '../../../../src/dataplane/firewall/drivers/rechecker.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import type { Recheck, Table } from '../../../../src/linux/firewall/nft/nft-description.ts';
+import type { Recheck } from '../../../../src/linux/firewall/nft/nft-description.ts';
 import {
   type ConntrackEntry,
   CT_STATUS,
@@ -18,7 +18,6 @@ const RECHECKS: readonly Recheck[] = [
   { kind: 'probe', from: toIp('10.6.1.0'), to: RANGE },
   { kind: 'forbidden', from: toIp('10.6.1.1'), to: RANGE, except: toCidr('10.6.1.0/24') },
 ];
-const TABLE: Table = { family: 'ip', sets: [], chains: [], rechecks: RECHECKS };
 const pickedUp = (entry: ConntrackEntry): ConntrackEntry => ({ ...entry, isPickedUp: true });
 const masqueraded = (entry: ConntrackEntry): ConntrackEntry => ({
   ...entry,
@@ -129,11 +128,11 @@ function start(entry: ConntrackEntry = pickedUp(flow('tcp', '10.6.1.2:45000'))) 
 
 test('conntrack is read once for tables that return together, and not for tables without rechecks', async () => {
   const { rechecker, deleteConntrackEntries } = start();
-  rechecker.noteRewrite({ ...TABLE, rechecks: [] });
+  rechecker.schedule([]);
   await vi.runAllTimersAsync();
   expect(deleteConntrackEntries).not.toHaveBeenCalled();
-  rechecker.noteRewrite(TABLE);
-  rechecker.noteRewrite(TABLE);
+  rechecker.schedule(RECHECKS);
+  rechecker.schedule(RECHECKS);
   await vi.runAllTimersAsync();
   expect(deleteConntrackEntries).toHaveBeenCalledTimes(1);
 });
@@ -148,15 +147,15 @@ test.each([
   ['an ordinary connection', flow('tcp', '10.6.1.2:80'), 0],
 ])('conntrack is read a second time only if an entry may have to go: %s', async (_, entry, reads) => {
   const { rechecker, deleteConntrackEntries } = start(entry);
-  rechecker.noteRewrite(TABLE);
+  rechecker.schedule(RECHECKS);
   await vi.runAllTimersAsync();
   expect(deleteConntrackEntries).toHaveBeenCalledTimes(reads);
 });
 
 test('a table that is rewritten during a read causes another', async () => {
   const { rechecker, deleteConntrackEntries } = start();
-  deleteConntrackEntries.mockImplementationOnce(async () => void rechecker.noteRewrite(TABLE));
-  rechecker.noteRewrite(TABLE);
+  deleteConntrackEntries.mockImplementationOnce(async () => void rechecker.schedule(RECHECKS));
+  rechecker.schedule(RECHECKS);
   await vi.runAllTimersAsync();
   expect(deleteConntrackEntries).toHaveBeenCalledTimes(2);
 });
@@ -164,7 +163,7 @@ test('a table that is rewritten during a read causes another', async () => {
 test('a failed read is logged and repeated', async () => {
   const { rechecker, deleteConntrackEntries, error } = start();
   deleteConntrackEntries.mockRejectedValueOnce(new Error('no buffer space'));
-  rechecker.noteRewrite(TABLE);
+  rechecker.schedule(RECHECKS);
   await vi.runAllTimersAsync();
   expect(error).toHaveBeenCalledWith('data-plane-failed', expect.stringContaining('no buffer space'));
   expect(deleteConntrackEntries).toHaveBeenCalledTimes(2);

@@ -1,6 +1,6 @@
 /**
  * The main table's sets of peer subnets, and the rules that use them. Each set holds the base addresses of the
- * subnets with one prefix length, because changing a set of ranges would require replacing its table. Pure.
+ * subnets with one prefix length, because changing a set of ranges would require recreating it. Pure.
  */
 
 import { groupBy } from '../../../../lib/collections/group-by.ts';
