@@ -11,6 +11,7 @@ import type { Runtime } from '../runtime.ts';
 import {
   type EngineInfo,
   type EngineState,
+  type NetworkListing,
   readEngineInfo,
   readNetworksAndContainers,
   readStopping,
@@ -59,6 +60,8 @@ const READ_GAP_MS_MAX = 1_000;
 const READ_GAP_FACTOR = 20;
 /** The interval of reads without an event. They keep the connection open: engines close it after five idle minutes. */
 const READ_ANYWAY_MS = 60_000;
+/** How long a listing of the networks is used again. Thus the networks are listed about as often as without events. */
+const NETWORKS_KEPT_MS: number = READ_ANYWAY_MS / 2;
 /**
  * The Docker events that trigger a read: changes to networks and their containers, and a reload of the daemon's
  * configuration. `start` is needed as well as `connect`, because a container is connected before it counts as running.
@@ -95,6 +98,8 @@ export class EngineSession implements AsyncDisposable {
   #state: EngineState | null = null;
   #readNotBeforeMs = 0;
   #isReadUrgent = false;
+  /** The last listing of the networks, for as long as only containers have changed. Its read fills in `listing`. */
+  #networks: { readonly readMs: number; listing?: NetworkListing } | null = null;
   #networksModifiedMs: number | undefined;
   #plannedUpdate: NodeJS.Immediate | undefined;
   /** The session's phase. It is `stopping` once the engine has closed its API, and only sends events. */
@@ -142,6 +147,7 @@ export class EngineSession implements AsyncDisposable {
   async refresh(): Promise<void> {
     if (this.#phase !== 'running') return;
     this.#isReadUrgent = true;
+    this.#networks = null;
     await this.#reader.finish();
   }
 
@@ -149,6 +155,7 @@ export class EngineSession implements AsyncDisposable {
   noteLostEvents(): void {
     this.#tracker.noteLostEvents();
     this.#wasReloaded = true;
+    this.#networks = null;
     this.#reader.wake(SETTLE_MS);
   }
 
@@ -177,6 +184,7 @@ export class EngineSession implements AsyncDisposable {
       return;
     }
     this.#tracker.noteEvent(event);
+    if (event === undefined || event.container === null) this.#networks = null;
     if (event?.action === 'reload') this.#wasReloaded = true;
     if (++this.#eventCount % EVENTS_PER_RECHECK === 0) this.noteLostEvents();
     if (event !== undefined) this.#options.onEvent(event);
@@ -214,7 +222,7 @@ export class EngineSession implements AsyncDisposable {
     const info = await this.#readInfo();
 
     this.#tracker.beginRead(keepsLabels());
-    const listed = await readNetworksAndContainers(client);
+    const listed = await this.#list(beganMs);
     const stranded = await readStranded(client, listed);
     const gapMs = Math.max(READ_GAP_MS_MIN, READ_GAP_FACTOR * (performance.now() - beganMs));
     this.#readNotBeforeMs = performance.now() + Math.min(gapMs, READ_GAP_MS_MAX);
@@ -234,6 +242,18 @@ export class EngineSession implements AsyncDisposable {
     };
     if (!isDeepStrictEqual(state, this.#state)) this.#state = state;
     this.#update();
+  }
+
+  /** Lists the containers, and the networks too if they may have changed. */
+  async #list(nowMs: number): ReturnType<typeof readNetworksAndContainers> {
+    const { client, runtime } = this.#options;
+    const hasNetworkEvents = runtime.networksDirectory === null;
+    if (this.#networks === null || !hasNetworkEvents || nowMs - this.#networks.readMs > NETWORKS_KEPT_MS)
+      this.#networks = { readMs: nowMs };
+    const networks = this.#networks;
+    const listed = await readNetworksAndContainers(client, 'running', networks.listing);
+    networks.listing = listed.networkListing;
+    return listed;
   }
 
   async #readInfo(): Promise<EngineInfo> {

@@ -105,12 +105,20 @@ export async function readNetwork(
 
 interface EngineContents extends Pick<EngineState, 'networks' | 'unreadable'> {
   readonly containers: readonly ListedContainer[];
+  readonly networkListing: NetworkListing;
 }
 
-/** Reads the networks and all containers. `which` says which containers the networks list. */
+/** The networks as the engine has listed them. */
+export type NetworkListing = Listing<ListedNetwork>;
+
+/**
+ * Reads the networks and all containers. `which` says which containers the networks list. An `earlier` listing of the
+ * networks is used again, unless it lacks a container's network.
+ */
 export async function readNetworksAndContainers(
   client: EngineClient,
   which: 'running' | 'all' = 'running',
+  earlier?: NetworkListing,
 ): Promise<EngineContents> {
   const caches = cachesOf(client);
   const containers = await caches.containers.read(containerFrom, (parse) =>
@@ -119,10 +127,14 @@ export async function readNetworksAndContainers(
   const namesOn = namesByNetwork(
     containers.objects.filter(({ state }) => which === 'all' || state !== 'stopped'),
   );
-  const networks = await caches.networks.read(networkFrom, (parse) =>
-    readObjects(client, '/networks', 'network', parse, NETWORKS_MAX),
-  );
+  const networks =
+    earlier !== undefined && !containers.objects.some(lacksNetworkOf(earlier.objects))
+      ? earlier
+      : await caches.networks.read(networkFrom, (parse) =>
+          readObjects(client, '/networks', 'network', parse, NETWORKS_MAX),
+        );
   return {
+    networkListing: networks,
     networks: networks.objects
       .map(runtimeOf(client).describeNetwork)
       .map(({ isLocal, ...network }) => ({
@@ -143,13 +155,11 @@ export async function readNetworksAndContainers(
 /** The names of the containers that cannot start because our network was removed while they were stopped. */
 export async function readStranded(
   client: EngineClient,
-  { networks, containers, unreadable }: EngineContents,
+  { networks, containers, unreadable }: Omit<EngineContents, 'networkListing'>,
 ): Promise<readonly string[]> {
   // Report none if a network is unreadable, because that network would be mistaken for a removed one.
   if (unreadable.some(({ kind }) => kind === 'network')) return [];
-  const known = new Set(networks.flatMap(({ id, name }) => [id, name]));
-  const lacksNetwork = ({ endpoints }: ListedContainer): boolean =>
-    endpoints.some(({ network }) => !known.has(network));
+  const lacksNetwork = lacksNetworkOf(networks);
   if (!containers.some(lacksNetwork)) return [];
   const filters = JSON.stringify({ network: [NETWORK_NAME], status: ['created', 'exited'] });
   const { objects: stopped } = await readContainers(client, `?all=1&filters=${encodeURIComponent(filters)}`);
@@ -157,6 +167,14 @@ export async function readStranded(
     .filter(lacksNetwork)
     .map(({ name }) => name)
     .sort();
+}
+
+/** Returns a test for the containers that are on a network other than these. */
+function lacksNetworkOf(
+  networks: readonly Pick<EngineNetwork, 'id' | 'name'>[],
+): (container: ListedContainer) => boolean {
+  const known = new Set(networks.flatMap(({ id, name }) => [id, name]));
+  return ({ endpoints }) => endpoints.some(({ network }) => !known.has(network));
 }
 
 /** The ids of the containers in Podman's state `stopping`, which Docker lacks. */

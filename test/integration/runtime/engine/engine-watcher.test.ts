@@ -91,6 +91,45 @@ test('the watcher detects a Docker that starts later, its changes, its stop and 
   expect(logged()).toEqual(['engine-found', 'engine-ended', 'engine-found']);
 });
 
+describe("after a container's event, the networks", () => {
+  async function start(name: string, network: string): Promise<void> {
+    engine.containers = [...engine.containers, { Id: name, Names: [`/${name}`], networks: [network] }];
+    engine.emit({ Type: 'container', Action: 'start', Actor: { ID: name } });
+    await until(() => watcher.state?.networks.some(({ containers }) => containers.includes(name)) === true);
+  }
+
+  beforeEach(async () => {
+    engine.networks = [SHOP];
+    startWatcher();
+    await found();
+  });
+
+  test('are listed again only once their listing is half a minute old', async () => {
+    await start('web', SHOP.Id);
+    expect(reads('/networks')).toBe(1);
+    for (let tens = 0; tens < 3; tens++) await idle();
+    await start('db', SHOP.Id);
+    expect(reads('/networks')).toBe(2);
+  });
+
+  test("are listed again if the container's network is new, although its event has not arrived", async () => {
+    engine.networks = [SHOP, { ...SHOP, Id: 'id-of-wiki', Name: 'wiki' }];
+    await start('web', 'id-of-wiki');
+    expect(names()).toEqual(['shop', 'wiki']);
+  });
+
+  test("are listed again if a network's event has arrived during a read", async () => {
+    const release = engine.hold('/containers/json');
+    engine.emit({ Type: 'container', Action: 'die', Actor: { ID: 'web' } });
+    await until(() => reads('/containers/json?all=1') === 2);
+    engine.networks = [];
+    engine.emit({ Type: 'network', Action: 'destroy', Actor: { ID: SHOP.Id } });
+    release();
+    await until(() => names()?.length === 0);
+    expect(reads('/containers/json?all=1')).toBe(3);
+  });
+});
+
 test('a mark tells a Docker that starts after it from one that has started before, even unnoticed', async () => {
   await engine.stop();
   startWatcher();
