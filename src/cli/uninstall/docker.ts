@@ -32,6 +32,7 @@ import { count } from '../text/format.ts';
 import { SUBNET_DIRECTORY } from './directories.ts';
 import { dropInObstacles } from './docker-needs.ts';
 import type { Installation } from './installation.ts';
+import { keptImageNotes } from './kept-images.ts';
 import type { DockerPlan, Obstacle } from './plan.ts';
 import type { Uninstaller } from './uninstaller.ts';
 
@@ -40,14 +41,22 @@ export interface DockerSurvey {
   readonly obstacles: readonly Obstacle[];
 }
 
+interface Contents {
+  /** The networks with their running and stopped containers. */
+  readonly networks: readonly EngineNetwork[];
+  readonly imageNotes: readonly string[];
+}
+
+const NO_CONTENTS: Contents = { networks: [], imageNotes: [] };
+
 export async function surveyDocker(
   context: Context,
   { system, installation }: Uninstaller,
 ): Promise<DockerSurvey> {
   const { dataDir } = context.directories;
   const runtime = runtimeOf(socketOf(context));
-  const found = await findNetworks(context, runtime);
-  const networks = 'fix' in found ? [] : found;
+  const found = await findContents(context, runtime);
+  const { networks, imageNotes } = 'fix' in found ? NO_CONTENTS : found;
 
   const ranges = await readClusterRanges(dataDir);
   const former = (await formerSubnetsFile(dataDir).read()) ?? [];
@@ -66,7 +75,7 @@ export async function surveyDocker(
         RESERVATION_LABEL in network.labels),
   );
   const used = kept.length > 0 ? await readUsedRanges(system, socketOf(context)) : [];
-  const stays = kept.map((network) => keptText(network, runtime, used));
+  const stays = [...kept.map((network) => keptText(network, runtime, used)), ...imageNotes];
   return {
     plan: { runtime, networks: networks.filter(isOwn), stays },
     obstacles: [
@@ -90,15 +99,11 @@ function isOwn(network: EngineNetwork): boolean {
   return isManagedNetwork(network) || LABELS.network in network.labels;
 }
 
-/** The networks with their running and stopped containers; none on a host without a runtime. */
-async function findNetworks(
-  context: Context,
-  runtime: Runtime,
-): Promise<readonly EngineNetwork[] | Obstacle> {
+async function findContents(context: Context, runtime: Runtime): Promise<Contents | Obstacle> {
   const unknown = 'so its networks and containers are unknown';
   // Check the runtime's state before connecting, because a connection would make systemd start a stopped Docker.
   const condition = await engineCondition(context.terminal.environment);
-  if (condition === 'missing') return [];
+  if (condition === 'missing') return NO_CONTENTS;
   if (condition === 'stopped')
     return {
       text: `${runtime.name} is not running at ${socketOf(context).path}, ${unknown}.`,
@@ -108,7 +113,7 @@ async function findNetworks(
   try {
     if (condition === 'starting') throw new EngineError('it is still starting');
     using client = await connect(context);
-    return await readNetworks(client, 'all');
+    return { networks: await readNetworks(client, 'all'), imageNotes: await keptImageNotes(client) };
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
     return {

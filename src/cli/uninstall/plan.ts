@@ -18,7 +18,7 @@ export interface DockerPlan {
   readonly runtime: Runtime;
   /** The networks that tsflannel has created. */
   readonly networks: readonly EngineNetwork[];
-  /** A note for each network that is kept, with instructions for removing or moving it. */
+  /** A note for each network or image that is kept, with instructions for removing or moving it. */
   readonly stays: readonly string[];
 }
 

@@ -138,15 +138,20 @@ test('a member whose agent is stopped must start it, or run "down --purge" first
 test('after a leave, it removes the networks and the data, and says what remains', async () => {
   await nas.ask('leave', { yes: false });
   await nas.stopped();
+  nas.docker.images = [
+    { RepoTags: ['postgres:18', 'tsflannel-kept:shop-db-1-0123456789ab'] },
+    { RepoTags: null },
+  ];
   const { removed, stays } = await nas.json('uninstall --yes', on(nas));
   expect(removed).toEqual(expect.arrayContaining(['Docker network shop', nas.dataDir]));
   expect(stays).toEqual(
     expect.arrayContaining([
       expect.stringMatching(/^docker0 keeps 10\.5\..*"bip": "172\.16\.0\.1\/24"/),
+      expect.stringContaining('"docker rmi tsflannel-kept:shop-db-1-0123456789ab"'),
       expect.stringMatching(/"apt purge tsflannel".* all of \/var\/lib\/tsflannel/),
     ]),
   );
-  expect(stays.join()).not.toContain('"tsflannel ');
+  expect(stays.join()).not.toMatch(/"tsflannel |postgres/);
   expect(nas.docker.networks.map(({ Name }) => Name)).toEqual(['bridge']);
 });
 

@@ -63,6 +63,7 @@ export class FakeEngine implements AsyncDisposable {
   info: unknown = {};
   networks: FakeNetwork[] = [];
   containers: FakeContainer[] = [];
+  images: { readonly RepoTags: readonly string[] | null }[] = [];
   /** Handlers that replace the usual answers, by request path without the API version. */
   readonly answers: Map<string, (response: ServerResponse) => void> = new Map();
   readonly requests: { readonly method: string; readonly path: string; readonly body: string }[] = [];
@@ -178,6 +179,7 @@ export class FakeEngine implements AsyncDisposable {
     if (path === '/version') json(200, this.version);
     else if (path === '/info') json(200, this.info);
     else if (this.volumes.has(path)) json(200, this.volumes.get(path));
+    else if (path === '/images/json') json(200, this.images);
     else if (path === '/networks') json(200, this.networks);
     else if (path === '/containers/json') json(200, this.#containers(query.get('all') === '1'));
     else if (/^\/containers\/[^/]+\/json$/.test(path)) json(...this.#inspect(path.split('/')[2]));
