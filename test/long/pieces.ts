@@ -164,6 +164,7 @@ export const PIECES: readonly Piece[] = [
       'docker/spread-exit': ['docker/compose-guide', 'unit/cli/spread/'],
       'docker/spread-hosts': ['docker/spread-move', 'unit/cli/spread/'],
       'docker/spread-interrupted': ['unit/cli/spread/'],
+      'docker/spread-kept-image': ['docker/spread-move', 'integration/cli/uninstall'],
       'docker/spread-postgres': [],
       'docker/spread-random': ['unit/cli/spread/'],
       'docker/spread-reservations': ['docker/compose-guide', 'unit/cli/spread/'],

@@ -19,7 +19,8 @@ const JOURNAL = {
 } as unknown as Journal;
 
 function moverWith(oldHost: object): Mover {
-  return { context: { output: { remark: () => undefined } }, oldHost } as unknown as Mover;
+  const docker = { shell: async () => ({ code: 1, output: '', complaint: 'No such image' }) };
+  return { context: { output: { remark: () => undefined } }, docker, oldHost } as unknown as Mover;
 }
 
 /** A part whose complete copy is in the directory of the volume `volume`. */

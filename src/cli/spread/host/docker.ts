@@ -27,7 +27,7 @@ import { PLACEHOLDER_IMAGE, type Placeholder, parsePlaceholder } from '../../../
 import type { Environment } from '../../options.ts';
 import type { EvaluatedList } from '../project/env-file.ts';
 import { type Port, type Project, parseProject } from '../project/project.ts';
-import { runScript, type Shell, sessionOf } from './session.ts';
+import { runScript, type Session, type Shell, sessionOf } from './session.ts';
 
 const OUTPUT_BYTES_MAX: number = 64 << 20;
 const QUERY_TIMEOUT_MS = 120_000;
@@ -145,6 +145,7 @@ export interface Image {
   readonly digests: readonly string[];
   /** The paths that it declares as volumes. */
   readonly volumes: readonly string[];
+  readonly command: readonly string[];
   /** Its layers, and the settings that decide what runs. */
   readonly content: readonly (readonly string[])[];
 }
@@ -165,6 +166,11 @@ export class Docker {
   /** Runs a script with the same settings of `docker`. It does not throw. */
   readonly shell: Shell = (script, signal) =>
     runScript(sessionOf(spawn('sh', [], { env: this.#environment })), script, signal);
+
+  /** Starts `docker` with these words. It does not throw. */
+  start(words: readonly string[]): Session {
+    return sessionOf(spawn('docker', words, { env: this.#environment }));
+  }
 
   /** Throws if Compose is missing or too old. A build without a version number passes. */
   async requireCompose(): Promise<void> {
@@ -400,6 +406,7 @@ export function parseImage(value: unknown): Image {
     createdAt: Created ?? '',
     digests: RepoDigests ?? [],
     volumes: Object.keys(Config.Volumes ?? {}),
+    command: Config.Cmd ?? [],
     content: [RootFS.Layers, Config.Env, Config.Entrypoint, Config.Cmd].map((list) => list ?? []),
   };
 }

@@ -33,12 +33,18 @@ import { type Checked, checkMove, type Move, type Mover, oldContainersOf } from 
 import { provideImages } from './images.ts';
 import { installCopies } from './install.ts';
 import { Journal } from './journal.ts';
-import { keepFiles } from './kept-files.ts';
 import { OldHost } from './old-host.ts';
-import { isSettled, movedServices, servicesOf } from './pending.ts';
+import { isSettled, movedServices } from './pending.ts';
 import { awaitRunning } from './running.ts';
 import { discardMove, discardStaging } from './staging.ts';
-import { copyAndStop, removeOldContainers, requireCurrentCopy, withOutcome } from './take-over.ts';
+import {
+  copyAndStop,
+  keepMissingFiles,
+  removeOldContainers,
+  requireCurrentCopy,
+  unfinished,
+  withOutcome,
+} from './take-over.ts';
 import { releasingServices } from './taken.ts';
 import {
   delegatedNetworks,
@@ -194,11 +200,10 @@ async function startMoved(run: Mover, plan: Plan, move: PendingMove): Promise<vo
 }
 
 async function moveAndStart(run: Mover, { plan, files, earlier }: Checked, move: Move): Promise<Report> {
-  const { context, docker, oldHost } = run;
+  const { context, docker } = run;
   const { record, site, source } = move;
   const { placement } = plan;
   const journal = new Journal(plan, files, site, record);
-  const services = shortList(servicesOf(record));
   const remaining = record.containers.filter((old) => source?.containers.some(({ id }) => id === old.id));
   if (record.phase === 'copying') {
     const unused = earlier?.parts.filter(
@@ -206,20 +211,16 @@ async function moveAndStart(run: Mover, { plan, files, earlier }: Checked, move:
     );
     await discardStaging(docker, unused ?? []);
     await copyAndStop(run, journal, oldContainersOf(move));
-  }
+  } else if (source !== null) await keepMissingFiles(run, journal, source, oldContainersOf(move));
 
   try {
-    if (source !== null && record.phase !== 'copying') {
-      await keepFiles(oldHost, source.engine, oldContainersOf(move));
-      await requireCurrentCopy(run, journal, remaining);
-    }
+    if (source !== null && record.phase !== 'copying') await requireCurrentCopy(run, journal, remaining);
     if (source !== null) await removeOldContainers(run, journal, source, remaining);
     await installCopies(run, journal);
     // Reads the files again, because `installCopies` has changed `.env`.
     await writePlacement(run, plan, await readProjectFiles(files.directory, context.terminal.environment));
   } catch (error) {
-    const text = `The move has not finished, and ${services} may be down. ${record.host} still has all data.`;
-    throw withOutcome(error, { text, fix: 'Repeat the command to complete the move.' });
+    throw withOutcome(error, unfinished(record));
   }
 
   await startMoved(run, { ...plan, leftovers: [], placeholders: [] }, record);

@@ -1,29 +1,41 @@
-/** Keeps the files that an old container has outside its mounts, as an image on the old host. */
+/**
+ * Keeps the files that an old container has outside its mounts, as an image on the old host. If that fails, as on a full
+ * disk, this host keeps them, because the service is stopped by then and might not start there again.
+ */
+import { pipeline } from 'node:stream/promises';
+import { isDeepStrictEqual } from 'node:util';
+import { EXIT, TsflannelError } from '../../../lib/errors.ts';
 import { shellWord } from '../../../lib/text/shell-word.ts';
+import type { Context } from '../../context.ts';
 import { byteSize } from '../../text/format.ts';
+import type { Docker } from '../host/docker.ts';
 import { largeContainers } from '../host/own-files.ts';
+import { endWith, reasonOf, type Shell } from '../host/session.ts';
 import type { Conflict } from '../project/placement.ts';
+import {
+  canBlank,
+  discardScript,
+  finishScript,
+  keepScript,
+  keptImage,
+  type Method,
+  type Named,
+  unfinishedImage,
+} from './kept-image.ts';
 import type { Engine, OldHost, RemoteContainer, Source } from './old-host.ts';
 
-/** The most characters of a container's name that fit into an image's tag, beside its id. */
-const TAG_NAME_LENGTH_MAX = 100;
 /** Covers a container that is not large, and the free blocks that ext4 keeps even from root. */
 const SPARE_BYTES = 30_000_000;
-/** Templates of `docker image inspect` for the two files of an archive that `docker load` reads. */
-const CONFIG_FORMAT =
-  '{"created":{{json .Created}},"os":"linux","architecture":{{json .Architecture}},"config":{{json .Config}},"rootfs":{"type":"layers","diff_ids":{{json .RootFS.Layers}}}}';
-const MANIFEST_FORMAT =
-  '[{"Config":"config","RepoTags":{{json .RepoTags}},"Layers":{{json .RootFS.Layers}}}]';
 
-type Named = Pick<RemoteContainer, 'name' | 'id'>;
-
-export function keptImage({ name, id }: Named): string {
-  return `tsflannel-kept:${name.slice(0, TAG_NAME_LENGTH_MAX)}-${id.slice(0, 12)}`;
+interface Keeper {
+  readonly context: Context;
+  readonly docker: Docker;
+  readonly oldHost: OldHost;
 }
 
 /** Refuses an old host that lacks the space for the images of these containers. */
 export async function keepingConflicts(
-  oldHost: Pick<OldHost, 'shell' | 'freeSpace'>,
+  oldHost: Pick<OldHost, 'shell' | 'freeSpace' | 'container' | 'image' | 'rootBytes'>,
   { host, engine }: Pick<Source, 'host' | 'engine'>,
   containers: readonly Named[],
 ): Promise<readonly Conflict[]> {
@@ -31,7 +43,12 @@ export async function keepingConflicts(
   const large = await largeContainers(oldHost.shell, names);
   // containerd stores a layer twice: compressed and unpacked.
   const copies = engine.hasContainerdStore ? 2 : 1;
-  const needed = large.reduce((sum, { bytes }) => sum + bytes * copies, names.length * SPARE_BYTES);
+  let needed = 0;
+  for (const { id, name } of containers) {
+    const method = await methodFor(oldHost, engine, await oldHost.container(id));
+    const ownBytes = large.find(({ container }) => container === name)?.bytes ?? 0;
+    needed += SPARE_BYTES + copies * (method === 'export' ? await oldHost.rootBytes(id) : ownBytes);
+  }
   const free = await oldHost.freeSpace();
   if (needed <= free) return [];
   return [
@@ -42,51 +59,83 @@ export async function keepingConflicts(
   ];
 }
 
-/** Keeps each stopped container's own files as an image. Throws TsflannelError (exit 1). */
+/** Keeps each stopped container's own files as an image. Throws TsflannelError (exit 1) if neither host can. */
 export async function keepFiles(
-  oldHost: Pick<OldHost, 'require'>,
-  engine: Engine,
+  run: Keeper,
+  { host, engine }: Pick<Source, 'host' | 'engine'>,
   containers: readonly RemoteContainer[],
   signal?: AbortSignal,
 ): Promise<void> {
-  for (const container of containers)
-    await oldHost.require(
-      `keep the files of ${container.name} as an image`,
-      script(container, engine),
-      signal,
+  const { context, oldHost } = run;
+  // The images of an earlier attempt may be outdated.
+  await discardFiles(run, containers);
+  for (const container of containers) {
+    const script = keepScript(container, await methodFor(oldHost, engine, container));
+    const result = await oldHost.shell(script, signal);
+    signal?.throwIfAborted();
+    if (result.code === 0) continue;
+    context.output.remark(
+      `Copying the own files of ${container.name} to this host, because ${host} cannot keep them: ${reasonOf(result)}.`,
     );
+    await keepHere(run, container, signal);
+  }
 }
 
-/** Deletes the images of `keepFiles`, as far as they exist. */
-export async function discardFiles(
-  oldHost: Pick<OldHost, 'output'>,
-  containers: readonly Named[],
-): Promise<void> {
-  await oldHost.output(`docker rmi --no-prune ${containers.map(keptImage).map(shellWord).join(' ')}`);
+/** Those of these containers whose image is on neither host. */
+export async function withoutImage<T extends Named>(
+  { docker, oldHost }: Keeper,
+  containers: readonly T[],
+): Promise<readonly T[]> {
+  const missing: T[] = [];
+  for (const each of containers)
+    if (!(await hasImage(oldHost.shell, each)) && !(await hasImage(docker.shell, each))) missing.push(each);
+  return missing;
 }
 
-/**
- * Commits a container with its variables and the labels of Compose and tsflannel emptied. The classic store also records
- * the container's own settings in the image, so there the image is replaced by one with the same layers. `docker load`
- * reads no layer that it has already, so the archive needs none. Its files are in memory, because a disk
- * on which root can still write may be full for the SSH user.
- */
-function script(container: RemoteContainer, { hasContainerdStore }: Engine): string {
-  const { id, variables, labels } = container;
-  const changes = [
-    ...variables.filter((key) => key !== 'PATH').map((key) => `ENV ${JSON.stringify(key)}=""`),
-    ...labels
-      .filter((key) => /^(com\.docker\.compose|io\.tsflannel)\./.test(key))
-      .map((key) => `LABEL ${JSON.stringify(key)}=""`),
-  ].map((change) => shellWord(`--change=${change}`));
-  const image = shellWord(keptImage(container));
-  const commit = `docker rmi --no-prune ${image} 2>/dev/null; set -e
-    committed=$(docker commit ${changes.join(' ')} ${id} ${image})`;
-  if (hasContainerdStore) return commit;
-  return `${commit}
-    files=$(mktemp -d -p /dev/shm || mktemp -d); trap 'rm -r "$files"' EXIT
-    docker image inspect --format ${shellWord(CONFIG_FORMAT)} ${image} >"$files/config"
-    docker image inspect --format ${shellWord(MANIFEST_FORMAT)} ${image} >"$files/manifest.json"
-    tar -C "$files" -cf - config manifest.json | docker load
-    docker rmi --no-prune "$committed"`;
+/** Whether the host of this shell has the kept image of a container. */
+export async function hasImage(shell: Shell, container: Named): Promise<boolean> {
+  return (await shell(`docker image inspect --format . ${shellWord(keptImage(container))}`)).code === 0;
+}
+
+/** Deletes the images of `keepFiles` on both hosts, as far as they exist. */
+export async function discardFiles({ docker, oldHost }: Keeper, containers: readonly Named[]): Promise<void> {
+  if (containers.length === 0) return;
+  const script = discardScript(containers);
+  await Promise.all([oldHost.output(script), docker.shell(script)]);
+}
+
+async function methodFor(
+  oldHost: Pick<OldHost, 'image'>,
+  { hasContainerdStore }: Engine,
+  container: RemoteContainer,
+): Promise<Method> {
+  if (!hasContainerdStore) return 'reload';
+  // A rebuild deletes the container's image from that store, and a commit needs it.
+  const image = await oldHost.image(container.imageId);
+  if (image === null || !canBlank(container)) return 'export';
+  // A commit writes the container's command into the image's history.
+  const hasOwnCommand = container.command.length > 0 && !isDeepStrictEqual(container.command, image.command);
+  return hasOwnCommand ? 'export' : 'commit';
+}
+
+/** Streams all files of a container into an image on this host. */
+async function keepHere({ docker, oldHost }: Keeper, container: Named, signal?: AbortSignal): Promise<void> {
+  const exporter = await oldHost.export(container.id);
+  using _exporter = endWith(exporter, signal);
+  const importer = docker.start(['import', '-', unfinishedImage(container)]);
+  using _importer = endWith(importer, signal);
+  importer.output.resume();
+  const isSent = await pipeline(exporter.output, importer.input).then(
+    () => true,
+    () => false,
+  );
+  const imported = await importer.ended;
+  // Docker imports a truncated archive too, so the image gets its name only once the export has succeeded.
+  const transfer = isSent && imported.code === 0 ? await exporter.ended : imported;
+  const result = isSent && transfer.code === 0 ? await docker.shell(finishScript(container)) : null;
+  if (result?.code === 0) return;
+
+  await docker.shell(discardScript([container]));
+  const text = `Cannot keep the files of ${container.name} on this host either: ${reasonOf(result ?? transfer)}.`;
+  throw TsflannelError.of('docker-engine', EXIT.failed, text, 'Correct this on either host.');
 }

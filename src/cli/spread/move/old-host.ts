@@ -7,6 +7,7 @@ import {
   array,
   boolean,
   nullable,
+  number,
   openObject,
   optional,
   string,
@@ -23,7 +24,7 @@ import {
   remapsUsers,
   type Volume,
 } from '../host/docker.ts';
-import { reasonOf, runScript, type ScriptResult, type Shell } from '../host/session.ts';
+import { reasonOf, runScript, type ScriptResult, type Session, type Shell } from '../host/session.ts';
 import type { Ssh } from '../host/ssh.ts';
 import { sourceText } from '../plan/storage.ts';
 import { CopyFailed, type Listed, listOrigin } from './mirror.ts';
@@ -38,6 +39,7 @@ export interface RemoteContainer extends ComposeContainer {
   readonly imageId: string;
   /** The name by which Compose has asked for the image. */
   readonly imageName: string;
+  readonly command: readonly string[];
   /** The keys of its variables and labels. */
   readonly variables: readonly string[];
   readonly labels: readonly string[];
@@ -64,6 +66,7 @@ const details = openObject({
   Image: text(/^[\w:]+$/),
   Config: openObject({
     Image: string,
+    Cmd: optional(nullable(array(string))),
     Env: nullable(array(string)),
     Labels: anyObject,
     Volumes: optional(nullable(anyObject)),
@@ -89,6 +92,7 @@ const information = openObject({
   DriverStatus: optional(nullable(array(array(string)))),
   SecurityOptions: optional(nullable(array(string))),
 });
+const sizes = openObject({ SizeRootFs: optional(number) });
 const volumeList = openObject({ Volumes: nullable(array(parseVolume)) });
 
 function remoteContainer(value: unknown): RemoteContainer {
@@ -98,6 +102,7 @@ function remoteContainer(value: unknown): RemoteContainer {
     id: Id,
     imageId: Image,
     imageName: Config.Image,
+    command: Config.Cmd ?? [],
     variables: (Config.Env ?? []).map((variable) => variable.replace(/=.*/s, '')),
     labels: Object.keys(Config.Labels),
     imageVolumes: Object.keys(Config.Volumes ?? {}),
@@ -180,6 +185,16 @@ export class OldHost implements AsyncDisposable {
 
   container(id: string): Promise<RemoteContainer> {
     return this.#api.json(`/containers/${id}/json`, remoteContainer);
+  }
+
+  /** The size of a container's files outside its mounts, including those of its image. */
+  async rootBytes(id: string): Promise<number> {
+    return (await this.#api.json(`/containers/${id}/json?size=1`, sizes)).SizeRootFs ?? 0;
+  }
+
+  /** Starts a command that prints those files as a tar archive. */
+  export(id: string): Promise<Session> {
+    return this.#ssh.start(['docker', 'export', id]);
   }
 
   /** Describes an image; null if Docker no longer has it. */

@@ -2,7 +2,7 @@
 import { deadline } from '../../../lib/async/deadline.ts';
 import { pollUntil } from '../../../lib/async/poll.ts';
 import { EXIT, messageOf, shortList, TsflannelError } from '../../../lib/errors.ts';
-import type { OldContainer } from '../../../services/data/move-record.ts';
+import type { OldContainer, PendingMove } from '../../../services/data/move-record.ts';
 import { DEFAULT_WAIT_MS } from '../../options.ts';
 import { sourceText } from '../plan/storage.ts';
 import { rejectConflicts } from '../project/placement.ts';
@@ -11,7 +11,8 @@ import type { Mover } from './check.ts';
 import { Copier, type StagedPart } from './copy.ts';
 import { requireUnusedDestinations } from './install.ts';
 import type { Journal } from './journal.ts';
-import { discardFiles, keepFiles, keepingConflicts, keptImage } from './kept-files.ts';
+import { discardFiles, hasImage, keepFiles, keepingConflicts, withoutImage } from './kept-files.ts';
+import { cleanupScript, keptImage } from './kept-image.ts';
 import type { RemoteContainer, Source } from './old-host.ts';
 import { writerConflicts } from './origins.ts';
 import { movedServices, servicesOf } from './pending.ts';
@@ -73,7 +74,7 @@ export async function copyAndStop(
     }
     const engine = await oldHost.engine();
     const copying = copier.finish();
-    const keeping = keepFiles(oldHost, engine, stopped, signal);
+    const keeping = keepFiles(run, { host: journal.move.host, engine }, stopped, signal);
     // A rollback must not begin while either still runs.
     await Promise.allSettled([copying, keeping]);
     const [parts] = await Promise.all([copying, keeping]);
@@ -83,6 +84,24 @@ export async function copyAndStop(
   } catch (error) {
     const cause = signal.aborted ? moveError('The move was interrupted.') : error;
     throw withOutcome(cause, await rollBack(run, journal, stops));
+  }
+}
+
+/**
+ * Before a complete copy is used, keeps the files of the `present` old containers whose image has been deleted since. If
+ * that fails and no container is removed yet, it starts them again. Throws a TsflannelError that says how things stand.
+ */
+export async function keepMissingFiles(
+  run: Taker,
+  journal: Journal,
+  source: Source,
+  present: readonly RemoteContainer[],
+): Promise<void> {
+  try {
+    await keepFiles(run, source, await withoutImage(run, present));
+  } catch (error) {
+    if (present.length < journal.move.containers.length) throw withOutcome(error, unfinished(journal.move));
+    throw withOutcome(error, await rollBack(run, journal, { hasBegun: true, open: new Set() }));
   }
 }
 
@@ -195,15 +214,18 @@ async function areListedAsStopped({ context }: Taker, containers: readonly OldCo
 
 /** Removes the old containers that are left, and puts placeholders under their names. From here on, the move can only go forward. */
 export async function removeOldContainers(
-  { context, oldHost }: Taker,
+  { context, docker, oldHost }: Taker,
   { plan, move }: Journal,
   source: Source,
   containers: readonly OldContainer[],
 ): Promise<void> {
   for (const { id, name } of containers) {
     await oldHost.remove(id);
+    const isKeptHere = await hasImage(docker.shell, { id, name });
+    // Docker needs space even to delete an image, and the removal has freed some.
+    if (isKeptHere) await oldHost.output(cleanupScript({ id, name }));
     context.output.remark(
-      `Removed ${name} on ${source.host}, which keeps its own files in the image ${keptImage({ id, name })}.`,
+      `Removed ${name} on ${source.host}${isKeptHere ? '. This host' : ', which'} keeps its own files in the image ${keptImage({ id, name })}.`,
     );
   }
   const { name: project, thisHost: host } = plan.placement;
@@ -222,7 +244,8 @@ export async function removeOldContainers(
 }
 
 /** Starts the old containers again. Returns the text that tells the user the resulting state and what to do next. */
-async function rollBack({ oldHost }: Taker, journal: Journal, stops: Stops): Promise<Outcome> {
+async function rollBack(run: Taker, journal: Journal, stops: Stops): Promise<Outcome> {
+  const { oldHost } = run;
   const { host, containers, phase } = journal.move;
   const running = containers.filter(({ wasRunning }) => wasRunning).toReversed();
   const names = running.map(({ name }) => name);
@@ -231,9 +254,15 @@ async function rollBack({ oldHost }: Taker, journal: Journal, stops: Stops): Pro
     for (const { id } of stops.open) await oldHost.stop(id, new AbortController().signal);
     for (const { id } of running) await oldHost.start(id);
   };
+  const restartWithRoom = async (): Promise<void> => {
+    // A complete copy needs the images for a repeat.
+    if (phase === 'copying') await discardFiles(run, containers).catch(ignore);
+    await restart();
+  };
   try {
-    // Tries twice, because the first request may go to the SSH session that Ctrl-C or the failure has ended.
-    if (stops.hasBegun) await restart().catch(restart);
+    // Tries twice: the first request may go to the SSH session that Ctrl-C or the failure has ended, and the kept
+    // images may have filled the disk.
+    if (stops.hasBegun) await restart().catch(restartWithRoom);
   } catch {
     if (phase === 'copying') await journal.discardIfFull().catch(ignore);
     return {
@@ -242,7 +271,7 @@ async function rollBack({ oldHost }: Taker, journal: Journal, stops: Stops): Pro
     };
   }
   await journal.cancel().catch(ignore);
-  if (stops.hasBegun) await discardFiles(oldHost, containers).catch(ignore);
+  if (stops.hasBegun) await discardFiles(run, containers).catch(ignore);
   const state = stops.hasBegun ? `runs on ${host} again` : `was not stopped on ${host}`;
   return {
     text: names.length === 0 ? 'Nothing has moved.' : `Nothing has moved, and ${shortList(names)} ${state}.`,
@@ -253,6 +282,14 @@ async function rollBack({ oldHost }: Taker, journal: Journal, stops: Stops): Pro
 export interface Outcome {
   readonly text: string;
   readonly fix: string;
+}
+
+/** The outcome of a move that can only go forward. */
+export function unfinished(move: PendingMove): Outcome {
+  return {
+    text: `The move has not finished, and ${shortList(servicesOf(move))} may be down. ${move.host} still has all data.`,
+    fix: 'Repeat the command to complete the move.',
+  };
 }
 
 /** Wraps `error` in a TsflannelError that also says in which state the move was left, and what to do next. */

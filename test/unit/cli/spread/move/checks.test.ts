@@ -79,6 +79,7 @@ describe('an image', () => {
     id: 'one',
     createdAt: '',
     digests: [],
+    command: [],
     volumes: [],
     content: [['layer']],
     ...more,

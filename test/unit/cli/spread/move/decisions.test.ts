@@ -54,6 +54,7 @@ function old(
     id: service,
     imageId: '',
     imageName: '',
+    command: [],
     variables: [],
     labels: [],
     imageVolumes: [],
