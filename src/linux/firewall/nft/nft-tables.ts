@@ -215,6 +215,12 @@ export class NftTables {
     };
   }
 
+  /** Whether no other program has changed a table since it was written. It waits only if a write may be the cause. */
+  async areIntact(): Promise<boolean> {
+    const check = async (): Promise<boolean> => this.#claims.every(({ writer }) => writer.isIntact);
+    return (await check()) || (await this.#enqueue(check));
+  }
+
   /** Removes the tables of tsflannel that no claim wants, except those named `kept`. Throws TsflannelError. */
   removeUnwanted(...kept: readonly TableName[]): Promise<void> {
     return this.#enqueue(async () => {

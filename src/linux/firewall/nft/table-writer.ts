@@ -88,6 +88,14 @@ export class TableWriter {
     this.#options = options;
   }
 
+  /** Whether no transaction has touched the tables since they were last written or found intact. */
+  get isIntact(): boolean {
+    const isUntouched = this.#known
+      .entries()
+      .every(([family, { version }]) => this.#versionOf(family) === version);
+    return isUntouched && this.#damaged.size === 0;
+  }
+
   /** Writes the wanted tables to the kernel, and removes the tables of other families. Throws TsflannelError. */
   async write(wanted: readonly Table[]): Promise<void> {
     const wasUndisturbed = await this.#writeOnce(wanted);

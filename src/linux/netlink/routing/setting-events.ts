@@ -7,7 +7,7 @@ import { attributes, type Message } from '../codec.ts';
 import { NETLINK_ROUTE, NetlinkSocket } from '../socket.ts';
 import { readU32 } from '../structs.ts';
 
-const RTNLGRP_IPV4_NETCONF = 24;
+export const RTNLGRP_IPV4_NETCONF = 24;
 const RTNLGRP_IPV6_NETCONF = 25;
 const RTM_NEWNETCONF = 80;
 const NETCONFMSG_BYTES = 4;

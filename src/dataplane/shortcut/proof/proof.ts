@@ -1,0 +1,151 @@
+/**
+ * Finds out whether any foreign rule or program would see the packets that the shortcut carries. It has no timer: the
+ * caller asks before each renewal of the lease. What the kernel reports by events is read again only after one, and the
+ * rest each time.
+ */
+import { existsSync } from 'node:fs';
+import { isDeepStrictEqual } from 'node:util';
+import { TsflannelError } from '../../../lib/errors.ts';
+import { KUBE_PROXY_TABLE } from '../../../linux/firewall/kube-proxy.ts';
+import type { NftTables } from '../../../linux/firewall/nft/nft-tables.ts';
+import type { RulesReader } from '../../../linux/firewall/read/rules-reader.ts';
+import type { Ruleset } from '../../../linux/firewall/read/ruleset.ts';
+import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
+import { isLargeNat } from '../../../linux/firewall/table-index.ts';
+import { KernelError } from '../../../linux/kernel.ts';
+import { RTNLGRP } from '../../../linux/netlink/constants.ts';
+import { filtersOf, QDISCS, RTNLGRP_TC } from '../../../linux/netlink/devices/traffic-control.ts';
+import { NetlinkHandle } from '../../../linux/netlink/handle.ts';
+import { openIpsecEvents, readIpsecSelectors } from '../../../linux/netlink/routing/ipsec-policies.ts';
+import { RTNLGRP_IPV4_NETCONF } from '../../../linux/netlink/routing/setting-events.ts';
+import { NETLINK_ROUTE, NetlinkSocket } from '../../../linux/netlink/socket.ts';
+import { readPacketSockets } from '../../../linux/proc/packet-sockets.ts';
+import { forwardingKey, type Sysctls, sysctlName } from '../../../linux/proc/sysctl.ts';
+import { hasForeignPrograms } from '../../../linux/syscalls/ebpf.ts';
+import type { Firewall } from '../../firewall/firewall.ts';
+import { ruleObjection } from './firewall-rules.ts';
+import { captureObjection, FILTER_QDISCS, factObjection, type Hop, hopsOf } from './host-facts.ts';
+import { firstObjection, type Objection, type ProofScope } from './scope.ts';
+
+const EVENT_GROUPS = [RTNLGRP.link, RTNLGRP.ipv4Rule, RTNLGRP_TC, RTNLGRP_IPV4_NETCONF];
+/** Without this setting, conntrack would not pick up the connections of an agent that was killed. */
+const TCP_LOOSE = 'net/netfilter/nf_conntrack_tcp_loose';
+/** The modules with the tables of ebtables-legacy. Asking the kernel for such a table would load its module. */
+const EBTABLES_MODULES = ['ebtable_filter', 'ebtable_nat', 'ebtable_broute'];
+
+export interface ProofResources {
+  readonly system: { readonly sysctls: Sysctls };
+  readonly firewall: Pick<Firewall, 'protection'>;
+  readonly ruleChanges: RuleChanges;
+  readonly rulesReader: RulesReader;
+  readonly tables: NftTables;
+  readonly urgentTables: NftTables;
+}
+
+/** The result of reading the interfaces, routing rules and IPsec policies. */
+interface HostReading {
+  readonly hops: readonly Hop[];
+  readonly objection: Objection;
+}
+
+export class Proof implements Disposable {
+  readonly #resources: ProofResources;
+  readonly #sockets: DisposableStack;
+  readonly #netlink: NetlinkHandle;
+  /** The sockets in which events wait until the next call, without waking this process. */
+  readonly #events: readonly (NetlinkSocket | null)[];
+  #host: { readonly scope: ProofScope; readonly reading: Promise<HostReading> } | null = null;
+  #rules: { readonly scope: ProofScope; readonly ruleset: Ruleset; readonly objection: Objection } | null =
+    null;
+
+  /** Throws a NetlinkError. */
+  constructor(resources: ProofResources) {
+    this.#resources = resources;
+    using sockets = new DisposableStack();
+    const close = (socket: { close(): void } | null): void => socket?.close();
+    this.#netlink = sockets.adopt(new NetlinkHandle(), close);
+    this.#events = [
+      sockets.adopt(new NetlinkSocket(NETLINK_ROUTE, (socket) => socket.join(EVENT_GROUPS)), close),
+      sockets.adopt(openIpsecEvents(), close),
+    ];
+    this.#sockets = sockets.move();
+  }
+
+  /**
+   * Why the shortcut must not carry these packets. Null covers everything that was in the kernel when the call began, and
+   * says nothing of later changes. A failure to read the host is an objection too.
+   */
+  async objection(scope: ProofScope): Promise<Objection> {
+    try {
+      return (await this.#hostObjection(scope)) ?? (await this.#firewallObjection(scope));
+    } catch (error) {
+      if (!(error instanceof KernelError || error instanceof TsflannelError)) throw error;
+      this.#host = null;
+      return `this host cannot be checked (${error.message})`;
+    }
+  }
+
+  [Symbol.dispose](): void {
+    this.#sockets.dispose();
+  }
+
+  async #hostObjection(scope: ProofScope): Promise<Objection> {
+    for (const socket of this.#events) if (socket?.takeEvents(() => true)) this.#host = null;
+    if (this.#host === null || !isDeepStrictEqual(scope, this.#host.scope))
+      this.#host = { scope, reading: this.#readHost(scope) };
+    const { hops, objection } = await this.#host.reading;
+    return (
+      objection ??
+      captureObjection(readPacketSockets(), hops) ??
+      firstObjection(hops, ({ link: { index, name }, sides }) =>
+        sides.some((side) => hasForeignPrograms(index, side)) ? `${name} has a foreign tcx program` : null,
+      ) ??
+      (await this.#unlessOn(TCP_LOOSE))
+    );
+  }
+
+  async #readHost(scope: ProofScope): Promise<HostReading> {
+    const hops = hopsOf(await this.#netlink.links(), scope);
+    const qdiscs = await this.#netlink.list(QDISCS);
+    const routingRules = await this.#netlink.rules(4);
+    const ipsecSelectors = await readIpsecSelectors();
+    let objection = factObjection({ hops, qdiscs, routingRules, ipsecSelectors }, scope);
+
+    for (const { link, role, sides } of hops) {
+      if (role !== 'port') objection ??= await this.#unlessOn(forwardingKey(link.name));
+      if (!qdiscs.some(({ index, kind }) => index === link.index && FILTER_QDISCS.includes(kind))) continue;
+      for (const side of sides)
+        if ((await this.#netlink.list(filtersOf(link.index, side))).length > 0)
+          objection ??= `${link.name} has tc filters`;
+    }
+    return { hops, objection };
+  }
+
+  async #unlessOn(sysctl: string): Promise<Objection> {
+    return Number(await this.#resources.system.sysctls.read(sysctl)) > 0 ? null : `${sysctlName(sysctl)} is off`;
+  }
+
+  async #firewallObjection(scope: ProofScope): Promise<Objection> {
+    const { firewall, ruleChanges, rulesReader, tables, urgentTables } = this.#resources;
+    const unwatched = unwatchedRules(ruleChanges);
+    if (unwatched !== null) return unwatched;
+
+    const ruleset = await rulesReader.read(4);
+    if (this.#rules?.ruleset !== ruleset || !isDeepStrictEqual(scope, this.#rules.scope))
+      this.#rules = { scope, ruleset, objection: ruleObjection(ruleset, scope) };
+    if (this.#rules.objection !== null) return this.#rules.objection;
+
+    const isIntact =
+      firewall.protection.failures.length === 0 && (await tables.areIntact()) && (await urgentTables.areIntact());
+    return isIntact ? null : "tsflannel's firewall rules are not all in place";
+  }
+}
+
+/** Objects to the tables that a `Ruleset` may lack, or whose changes the watch may miss. */
+function unwatchedRules(watch: RuleChanges): Objection {
+  const [legacy] = watch.legacyTables(4);
+  if (legacy !== undefined) return `iptables-legacy has the table ${legacy.name}`;
+  if (EBTABLES_MODULES.some((name) => existsSync(`/sys/module/${name}`))) return 'ebtables-legacy is loaded';
+  const large = watch.tables().find((table) => table.name === KUBE_PROXY_TABLE || isLargeNat(table));
+  return large ? `the nftables table ${large.name} is too large to check` : null;
+}

@@ -1,0 +1,33 @@
+/**
+ * The packets that a proof is about: unmarked TCP packets over IPv4 that this host forwards between one of its containers
+ * and a container of the same network on another host. Neither address belongs to this host. Pure.
+ */
+import type { Cidr } from '../../../lib/net/cidr.ts';
+
+export interface ProofScope {
+  /** The interfaces to other hosts, including the VXLAN device. */
+  readonly uplinks: readonly string[];
+  readonly networks: readonly ScopedNetwork[];
+}
+
+export interface ScopedNetwork {
+  readonly bridge: string;
+  /** The addresses of the network on all hosts. */
+  readonly range: Cidr;
+  /** This host's subnet or slice. */
+  readonly local: Cidr;
+  /** The options of Docker's network, if there is one. */
+  readonly options?: Readonly<Record<string, string>> | undefined;
+}
+
+/** Why the shortcut must stay off, as a clause for `status`; null if nothing speaks against it. */
+export type Objection = string | null;
+
+/** The first objection to any of the items. */
+export function firstObjection<T>(items: Iterable<T>, check: (item: T) => Objection): Objection {
+  for (const item of items) {
+    const objection = check(item);
+    if (objection !== null) return objection;
+  }
+  return null;
+}
