@@ -21,6 +21,7 @@ export const OPTION_GROUPS: Readonly<Record<string, readonly string[]>> = {
     'iptables-forward-rules',
     'iptables-resync',
     'fast-path',
+    'shortcut',
   ],
   'Agent options': [
     'names',

@@ -57,6 +57,7 @@ export const AGENT_OPTION_NAMES = [
   'subnet-lease-renew-margin',
   'adopt-flannel',
   'fast-path',
+  'shortcut',
   'relay',
 ] as const;
 export type AgentOptionName = (typeof AGENT_OPTION_NAMES)[number];
@@ -141,6 +142,8 @@ function readOptions(raw: RawAgentOptions, hostName: string) {
     adoptFlannel: read.boolean('adopt-flannel', false),
     /** Whether established connections between containers take the fast path; null to follow the network configuration. */
     fastPath: read.boolean('fast-path', null),
+    /** Whether TCP between containers skips the firewall wherever no other program's rule would see it. */
+    shortcut: read.boolean('shortcut', true),
     /** Whether this host relays encrypted packets between hosts that cannot reach each other. */
     relay: read.boolean('relay', true),
   };

@@ -2,8 +2,8 @@
  * The calls by which an agent reads or changes its host. An agent is given one `System`, and passes each part what it needs of
  * it, so a whole cluster can run in one process over simulated hosts.
  *
- * An agent's own files, and its contact with other agents, Docker and systemd, need no simulation. The fast path, WireGuard's
- * endpoint probes, `doctor` and the command line use the real host directly.
+ * An agent's own files, and its contact with other agents, Docker and systemd, need no simulation. The fast path, the shortcut,
+ * WireGuard's endpoint probes, `doctor` and the command line use the real host directly.
  */
 import { networkInterfaces } from 'node:os';
 import type { Ip } from '../lib/net/ip.ts';
@@ -46,6 +46,7 @@ import { readTcpSockets } from './proc/tcp-sockets.ts';
 import { broadcastArp } from './sockets/arp.ts';
 import { listenAddress } from './sockets/listen-address.ts';
 import { StampFilter } from './stamp-filter.ts';
+import { hasTcx } from './syscalls/ebpf.ts';
 import { Socket } from './syscalls/socket.ts';
 import { isShuttingDown } from './systemd/system-state.ts';
 import { removeAllFilters } from './tc-filters.ts';
@@ -76,6 +77,8 @@ export interface System {
   readonly enableHairpin: typeof enableHairpin;
   readonly removeAllFilters: typeof removeAllFilters;
   readonly openStampFilter: () => Public<StampFilter>;
+  /** Whether this process can attach eBPF programs by tcx, as it can on Linux 6.6 or later. */
+  readonly hasTcx: () => boolean;
 
   // The firewall
   readonly exec: Exec;
@@ -119,6 +122,8 @@ export interface System {
   readonly openPacketLog: (...words: ConstructorParameters<typeof PacketLog>) => Public<PacketLog>;
 }
 
+const LOOPBACK_INDEX = 1;
+
 /** The host of this process. */
 export const LINUX: System = {
   environment: process.env,
@@ -139,6 +144,7 @@ export const LINUX: System = {
   enableHairpin,
   removeAllFilters,
   openStampFilter: () => new StampFilter(),
+  hasTcx: () => hasTcx(LOOPBACK_INDEX),
 
   exec,
   firewallRules: HOST_RULES,

@@ -14,7 +14,7 @@ const PORTS_MS = 100;
 export function startPolicies(context: ExtraContext): Hooks {
   const { network, cluster, extras, resources, log, parts, provide } = context;
   const { system, urgentTables: tables, start } = resources;
-  const search = new ContainerPorts(system);
+  const search = provide('containerPorts', new ContainerPorts(system));
   const lostPorts = provide('lostPorts', parts.add(new LostPorts(() => extras.engine.noteLostEvents())));
   const guard = new ReuseGuard({
     tables,

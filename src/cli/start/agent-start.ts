@@ -81,6 +81,11 @@ export const AGENT_OPTIONS: readonly (OptionHelp & { readonly name: AgentOptionN
     hint: null,
     help: 'let established connections between containers skip the firewall',
   },
+  {
+    name: 'shortcut',
+    hint: null,
+    help: 'let TCP skip the firewall where no other rule sees it (default true)',
+  },
   { name: 'relay', hint: null, help: 'relay traffic between hosts behind NAT (default true)' },
   { name: 'adopt-flannel', hint: null, help: "take over flannel's devices and routes on this host" },
 ];

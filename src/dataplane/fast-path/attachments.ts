@@ -1,20 +1,29 @@
 /**
- * Keeps the fast path's programs on the chosen interfaces, behind all foreign filters, as containers and qdiscs come and go.
+ * Keeps the programs of the fast path or of the shortcut on the chosen interfaces, behind all foreign filters, as containers
+ * and qdiscs come and go.
  *
  * Where it can, a program is attached by tcx, which leaves the interface's qdiscs alone. But tcx programs run before tc
  * filters, and Linux 6.5 and older lack tcx. So an interface that has a `clsact` qdisc, or needs one, gets filters instead.
+ * Programs that have no egress part are attached only by tcx, and skip such an interface.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { Worker } from '../../lib/async/worker.ts';
+import type { Link } from '../../lib/net/link.ts';
 import { KernelError } from '../../linux/kernel.ts';
 import { QDISCS } from '../../linux/netlink/devices/traffic-control.ts';
 import { NetlinkHandle } from '../../linux/netlink/handle.ts';
 import { type ForwardingChange, watchForwarding } from '../../linux/netlink/routing/forwarding-events.ts';
 import type { NetlinkSocket } from '../../linux/netlink/socket.ts';
-import { BpfError, hasForeignPrograms, hasTcx, interfacePrograms } from '../../linux/syscalls/ebpf.ts';
+import {
+  BpfError,
+  type BpfProgram,
+  hasForeignPrograms,
+  hasTcx,
+  interfacePrograms,
+} from '../../linux/syscalls/ebpf.ts';
 import { hasOnlyOwnFilters, removeFilters, SIDES, setFilters } from '../../linux/tc-filters.ts';
-import type { EntryPrograms, FlowCache } from './flow-cache.ts';
+import type { EntryPrograms } from './flow-cache.ts';
 import {
   type ChosenInterface,
   chooseInterfaces,
@@ -29,6 +38,22 @@ const CHECK_MS = 1_000;
 /** How long other programs get to add an `ingress` qdisc to an interface, which they cannot once it has a `clsact`. */
 const CLSACT_DELAY_MS = 1_000;
 
+/** The programs to attach, and what their owner has to know. */
+export interface Attachable {
+  readonly forContainers: Programs;
+  readonly forUplinks: Programs;
+  /** Called before an interface gets the programs. */
+  addInterface?(index: number, routedAs: number): void;
+  /** Called before an interface loses the programs. */
+  removeInterface(index: number, role: ChosenInterface['role'] | undefined): void;
+  /** Called after a change of what forwards packets. */
+  invalidate(change?: ForwardingChange): void;
+  /** Called when the attachments have followed a change. */
+  onSync?(): void;
+}
+
+type Programs = EntryPrograms | { readonly ingress: BpfProgram };
+
 interface Attachment {
   readonly target: ChosenInterface;
   /** The tcx links; null if the interface has filters. */
@@ -36,7 +61,7 @@ interface Attachment {
 }
 
 export class Attachments implements AsyncDisposable {
-  readonly #cache: FlowCache;
+  readonly #owner: Attachable;
   readonly #netlink = new NetlinkHandle();
   readonly #events: NetlinkSocket;
   readonly #syncer: Worker;
@@ -48,13 +73,14 @@ export class Attachments implements AsyncDisposable {
   readonly #bridges = new Map<number, boolean>();
   /** For each interface that needs a `clsact` qdisc, when it may get one. */
   #clsactAtMs: ReadonlyMap<number, number> = new Map();
+  #links: readonly Link[] = [];
   #wanted: WantedInterfaces | null = null;
   #skipped: readonly SkippedInterface[] = [];
   #uplinkError: unknown = null;
 
   /** Starts watching links and qdiscs. Throws a NetlinkError. */
-  constructor(cache: FlowCache, onError: (error: unknown) => void) {
-    this.#cache = cache;
+  constructor(owner: Attachable, onError: (error: unknown) => void) {
+    this.#owner = owner;
     try {
       this.#events = watchForwarding(this.#netlink.portId, (change) => this.#onChange(change));
     } catch (error) {
@@ -73,6 +99,11 @@ export class Attachments implements AsyncDisposable {
   /** The index of an interface that has the programs. */
   indexOf(name: string): number | undefined {
     return this.#attached.values().find(({ target }) => target.name === name)?.target.index;
+  }
+
+  /** All interfaces of the host, as of the last sync. */
+  get links(): readonly Link[] {
+    return this.#links;
   }
 
   get skipped(): readonly SkippedInterface[] {
@@ -98,8 +129,9 @@ export class Attachments implements AsyncDisposable {
     for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
 
-  #onChange({ hasLinkChanged, trafficControlOf }: ForwardingChange): void {
-    this.#cache.invalidate();
+  #onChange(change: ForwardingChange): void {
+    const { hasLinkChanged, trafficControlOf } = change;
+    this.#owner.invalidate(change);
     for (const index of trafficControlOf === 'all' ? this.#attached.keys() : trafficControlOf)
       this.#changed.add(index);
     if (hasLinkChanged || this.#changed.size > 0) this.#syncer.wake(SETTLE_MS);
@@ -133,6 +165,7 @@ export class Attachments implements AsyncDisposable {
         chosen.filter(({ index }) => changed.has(index) || !this.#attached.has(index)),
       );
       this.#skipped = [...skipped, ...(await this.#attachAll(due, signal))];
+      this.#owner.onSync?.();
     } catch (error) {
       for (const index of changed) this.#changed.add(index);
       throw error;
@@ -141,6 +174,7 @@ export class Attachments implements AsyncDisposable {
 
   async #choose(): Promise<ReturnType<typeof chooseInterfaces>> {
     const [links, qdiscs] = [await this.#netlink.links(), await this.#netlink.list(QDISCS)];
+    this.#links = links;
     const wanted = this.#wanted ?? { uplinks: [], bridges: [] };
     this.#bridges.clear();
     for (const { index, name } of links)
@@ -149,7 +183,7 @@ export class Attachments implements AsyncDisposable {
     for (const { index, kind } of qdiscs)
       if (kind === 'clsact' && this.#bridges.has(index) && !(await hasOnlyOwnFilters(this.#netlink, index)))
         filtered.add(index);
-    return chooseInterfaces(wanted, { links, qdiscs, filtered });
+    return chooseInterfaces(wanted, { links, qdiscs, filtered }, 'egress' in this.#owner.forUplinks);
   }
 
   /** Leaves out the interfaces that must still wait for their `clsact` qdisc, and plans a sync for them. */
@@ -191,22 +225,23 @@ export class Attachments implements AsyncDisposable {
     const programs = this.#programsFor(target);
     const links: Attachment['links'] = hasClsact || !hasTcx(index) ? null : [];
     this.#attached.set(index, { target, links });
-    this.#cache.addInterface(index, routedAs);
-    if (links === null) await setFilters(this.#netlink, index, programs, hasClsact);
+    this.#owner.addInterface?.(index, routedAs);
+    if (!('egress' in programs)) links?.push(programs.ingress.attachToInterface(index, 'ingress'));
+    else if (links === null) await setFilters(this.#netlink, index, programs, hasClsact);
     else for (const side of SIDES) links.push(programs[side].attachToInterface(index, side));
   }
 
   async #detach(index: number): Promise<void> {
-    const links = this.#attached.get(index)?.links;
-    this.#cache.removeInterface(index);
+    const { links, target } = this.#attached.get(index) ?? {};
+    this.#owner.removeInterface(index, target?.role);
     if (links === null) await removeFilters(this.#netlink, index);
     for (const link of links ?? []) await link[Symbol.asyncDispose]();
     this.#attached.delete(index);
-    this.#cache.invalidate();
+    this.#owner.invalidate();
   }
 
-  #programsFor({ role }: ChosenInterface): EntryPrograms {
-    return role === 'uplink' ? this.#cache.forUplinks : this.#cache.forContainers;
+  #programsFor({ role }: ChosenInterface): Programs {
+    return role === 'uplink' ? this.#owner.forUplinks : this.#owner.forContainers;
   }
 }
 

@@ -74,7 +74,10 @@ export const received = (offset = 0): Address => workspace('received', offset);
 type End = Readonly<Record<'ip' | 'port', number>>;
 
 /** The offsets in a frame of the address and port of this host's container, and of the remote one. */
-export function endsOf({ direction, family }: Variant): Readonly<Record<'local' | 'remote', End>> {
+export function endsOf({
+  direction,
+  family,
+}: Omit<Variant, 'maps'>): Readonly<Record<'local' | 'remote', End>> {
   const { source, destination, ports } = FRAME[family];
   const sender = { ip: source, port: ports };
   const receiver = { ip: destination, port: ports + 2 };
@@ -92,7 +95,7 @@ export function headerBytes(family: Family): number {
 }
 
 /** Sets r7 to this processor's workspace. */
-export function openWorkspace(maps: Maps): Code {
+export function openWorkspace(maps: Pick<Maps, 'workspace' | 'settings'>): Code {
   return [
     [setToMap('r1', maps.workspace), setToMapValue('r2', maps.settings), call('map_lookup_elem')],
     [jumpIf('r0', '==', 0, 'pass'), set('r7', 'r0')],

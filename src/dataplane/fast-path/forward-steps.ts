@@ -47,9 +47,9 @@ import {
   TCP,
 } from './layout.ts';
 
-const IPV4_WITHOUT_OPTIONS = 0x45;
+export const IPV4_WITHOUT_OPTIONS = 0x45;
 /** Masks for little-endian loads: IPv4's fragment offset and "more fragments", and the IP version with the DSCP. */
-const FRAGMENT_BITS = 0xff3f;
+export const FRAGMENT_BITS = 0xff3f;
 const DSCP_BITS = { 4: 0xfcff, 6: 0xc0ff };
 const PORTS_BYTES = 4;
 export const TCP_FLAG = { fin: 0x01, syn: 0x02, rst: 0x04, psh: 0x08, ack: 0x10, urg: 0x20 };
@@ -142,7 +142,7 @@ export function measure({ family }: Variant, at = 0): Code {
 }
 
 /** Changes the copy of the IP header as routing does, including IPv4's checksum (RFC 1141). */
-export function decrementTtl({ family }: Variant): Code {
+export function decrementTtl({ family }: Pick<Variant, 'family'>): Code {
   const decrement = add(received(FRAME[family].ttl), 'u8', -1);
   if (family === 6) return decrement;
   const checksum = received(FRAME[4].checksum);
@@ -180,7 +180,7 @@ export function whenReused(target: string): Code {
 }
 
 /** Writes a part of the copy of the headers to the packet. */
-function writeHeaders(offset: number, end: number, flags: number, onFailure = 'pass'): Code {
+export function writeHeaders(offset: number, end: number, flags: number, onFailure = 'pass'): Code {
   return [
     [set('r1', 'r6'), set('r2', offset), setToAddress('r3', received(offset)), set('r4', end - offset)],
     [set('r5', flags), call('skb_store_bytes'), jumpIf('r0', '!=', 0, onFailure)],

@@ -38,9 +38,11 @@ export interface SkippedInterface {
   readonly reason: string;
 }
 
+/** `canUseFilters` says whether the programs can run as tc filters, which an interface with a `clsact` qdisc requires. */
 export function chooseInterfaces(
   { uplinks, bridges }: WantedInterfaces,
   { links, qdiscs, filtered }: HostInterfaces,
+  canUseFilters = true,
 ): { readonly chosen: readonly ChosenInterface[]; readonly skipped: readonly SkippedInterface[] } {
   const shapers = new Map(
     qdiscs.flatMap(({ index, kind }) => (PLAIN_QDISCS.has(kind) ? [] : [[index, kind]])),
@@ -56,13 +58,11 @@ export function chooseInterfaces(
   };
   const choose = (link: Link, role: ChosenInterface['role'], routedAs: number): void => {
     const { index, name } = link;
-    if (
-      isUsable(
-        link,
-        chosen.length < INTERFACES_MAX ? null : `exceeds the limit of ${INTERFACES_MAX} interfaces`,
-      )
-    )
-      chosen.push({ index, name, role, routedAs, hasClsact: withClsact.has(index) });
+    const hasClsact = withClsact.has(index);
+    const excess =
+      chosen.length < INTERFACES_MAX ? null : `exceeds the limit of ${INTERFACES_MAX} interfaces`;
+    if (isUsable(link, hasClsact && !canUseFilters ? 'has the qdisc clsact' : excess))
+      chosen.push({ index, name, role, routedAs, hasClsact });
   };
 
   for (const link of links) if (uplinks.includes(link.name)) choose(link, 'uplink', link.index);

@@ -3,6 +3,7 @@
  * these probes from the connections of applications. A ping uses them as its identifier.
  */
 const FIRST = 61_000;
+export const FIRST_PROBE_PORT: number = FIRST;
 export const PROBE_PORTS = 16;
 export const PROBE_PORT_RANGE: string = `${FIRST}-${FIRST + PROBE_PORTS - 1}`;
 

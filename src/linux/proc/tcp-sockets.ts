@@ -1,7 +1,7 @@
 /** Reads all TCP sockets of the host or of a container from /proc, to find out which end of a connection is the server. */
 import { open } from 'node:fs/promises';
-import { type Ip, ipFamily, ipToBytes, toIp } from '../../lib/net/ip.ts';
-import type { Tuple } from '../netlink/conntrack/conntrack.ts';
+import { type Ip, ipFamily, ipFromBytes, ipToBytes, toIp } from '../../lib/net/ip.ts';
+import { IP_PROTOCOL, type Tuple } from '../netlink/conntrack/conntrack.ts';
 import { type ContainerProcess, isVisible } from './container-sockets.ts';
 
 /** The most that is read of one table: about 100,000 sockets. The kernel lists the listening sockets first. */
@@ -29,6 +29,18 @@ export class TcpSockets {
   listensOn(address: Ip, port: number): boolean {
     const candidates = [address, ...WILDCARDS[ipFamily(address)]];
     return candidates.some((candidate) => this.#listeners.has(endText(candidate, port)));
+  }
+
+  /** The open connections of a local address, each in the direction in which its socket sends. */
+  *openFrom(src: Ip): Generator<Tuple> {
+    const own = endText(src, 0).split(':')[0];
+    for (const connection of this.#connections) {
+      const [local, srcPort = '', remote = '', dstPort = ''] = connection.split(/[: ]/);
+      if (local !== own) continue;
+      const dst = ipFromBytes(Buffer.from(remote, 'hex').swap32());
+      const ports = { srcPort: Number.parseInt(srcPort, 16), dstPort: Number.parseInt(dstPort, 16) };
+      yield { protocol: IP_PROTOCOL.tcp, src, dst, ...ports };
+    }
   }
 
   /** Whether an open socket sends packets with these addresses and ports. */

@@ -70,6 +70,7 @@ const HELPERS = {
   skb_get_xfrm_state: 66,
   skb_cgroup_id: 79,
   skb_ancestor_cgroup_id: 83,
+  redirect_neigh: 152,
   ktime_get_coarse_ns: 160,
 };
 

@@ -19,6 +19,7 @@ const HOOKS = {
 /** The attach types of tcx, the list of traffic control programs that each interface has since Linux 6.6. */
 const TCX = { ingress: 46, egress: 47 };
 export type Side = keyof typeof TCX;
+const BPF_F_NO_PREALLOC = 1;
 const LICENSE = 'Apache-2.0';
 const NAME_BYTES = 16;
 /**
@@ -68,6 +69,7 @@ const encodedCommand = libc.func('syscall', 'long', ['long', 'long', 'void *', '
 const mapLookup = command(MAP_LOOKUP, ELEMENT);
 const mapUpdate = command(2, ELEMENT);
 const mapDelete = command(3, ELEMENT);
+const mapTake = command(21, ELEMENT);
 const mapLookupBatch = command(
   24,
   { from: POINTER, next: POINTER, keys: POINTER, values: POINTER, count: U32, fd: U32 },
@@ -167,6 +169,8 @@ export interface MapDefinition {
   readonly keyBytes: number;
   readonly valueBytes: number;
   readonly entries: number;
+  /** Whether a hash map gets the memory for an entry only when that is added. */
+  readonly grows?: true;
 }
 
 /** A table that programs and this process share. The constructor and the methods throw BpfError. */
@@ -178,8 +182,9 @@ export class BpfMap extends Descriptor {
   /** Creates a map, or takes over `existingFd`; see `isMap`. */
   constructor(definition: MapDefinition, existingFd: number | null = null) {
     const type = MAP_TYPES[definition.type];
+    const flags = definition.grows ? BPF_F_NO_PREALLOC : 0;
     const fd =
-      existingFd ?? allocate(() => mapCreate({ ...definition, type, flags: 0, innerMap: 0, numaNode: 0 }));
+      existingFd ?? allocate(() => mapCreate({ ...definition, type, flags, innerMap: 0, numaNode: 0 }));
     if (fd < 0) throw new BpfError('create', `map ${definition.name}`, -fd);
     super(fd);
     this.#definition = definition;
@@ -219,6 +224,11 @@ export class BpfMap extends Descriptor {
   /** Deletes an entry. Returns false if the map has no such key. */
   delete(key: Uint8Array): boolean {
     return this.#access(mapDelete, key, null);
+  }
+
+  /** Deletes an entry of a hash map, and copies its last value into `value`; false if the map has no such key. */
+  take(key: Uint8Array, value: Uint8Array): boolean {
+    return this.#access(mapTake, key, value);
   }
 
   /** Yields the entries of a hash map, up to `size` at a time. Each batch overwrites the previous one. */

@@ -3,6 +3,7 @@
 /** The offsets of the fields of `struct __sk_buff`. */
 export const SKB = {
   length: 0,
+  packetType: 4,
   mark: 8,
   protocol: 16,
   hasVlanTag: 20,

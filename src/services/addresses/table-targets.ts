@@ -49,6 +49,10 @@ export class TableTargets {
     this.#onChange();
   }
 
+  get all(): readonly Ip[] {
+    return [...this.#targets.values()].flatMap((replicas) => [...replicas.keys()]);
+  }
+
   /** The targets that are not known to be replicas of their service. The same array until an input changes. */
   outdated(services: readonly Service[]): readonly Ip[] {
     if (this.#outdated?.services === services) return this.#outdated.addresses;

@@ -133,6 +133,7 @@ export class FakeSystem implements System, Machine {
       .filter(({ bridge }) => bridge.startsWith(prefix))
       .map((port) => ({ ...port, isHairpin: false }));
   enableHairpin: System['enableHairpin'] = async () => undefined;
+  hasTcx: System['hasTcx'] = () => false;
   removeAllFilters: System['removeAllFilters'] = async () => undefined;
   openStampFilter: System['openStampFilter'] = () => ({
     drops: () => 0,

@@ -7,7 +7,6 @@
  * - A reset that does not match the last acknowledgement leaves the entry established.
  * - Data seems unacknowledged, so an idle connection expires after five minutes instead of five days.
  */
-import { toIp } from '../../../lib/net/ip.ts';
 import { procSysctls } from '../../proc/sysctl.ts';
 import type { MessageWriter } from '../codec.ts';
 import {
@@ -15,7 +14,6 @@ import {
   CTA,
   CTA_PROTOINFO_TCP,
   CTA_PROTOINFO_TCP_STATE,
-  IP_PROTOCOL,
   TCP_STATE,
   type Tuple,
 } from './conntrack.ts';
@@ -29,14 +27,6 @@ const FLAG = { liberal: 0x08, unacknowledged: 0x10, hasLastAck: 0x20 };
 /** The new value of the flags, and the mask of those to change. */
 const RELAXED = Uint8Array.of(FLAG.liberal, FLAG.liberal | FLAG.unacknowledged | FLAG.hasLastAck);
 const SETTLED = Uint8Array.of(0, FLAG.unacknowledged | FLAG.hasLastAck);
-const LOOPBACK = toIp('127.0.0.1');
-const NO_CONNECTION: Tuple = {
-  protocol: IP_PROTOCOL.tcp,
-  src: LOOPBACK,
-  dst: LOOPBACK,
-  srcPort: 0,
-  dstPort: 0,
-};
 
 /** The host's conntrack timeouts for TCP, in seconds. */
 export interface TcpTimeouts {
@@ -59,10 +49,10 @@ export async function readTcpTimeouts(): Promise<TcpTimeouts> {
 export class ConntrackBypass implements Disposable {
   readonly #editor = new ConntrackEditor();
 
-  /** Opens the socket, and sends a test request: only that reveals a kernel without nf_conntrack_netlink. */
+  /** Opens the socket, and tests it. */
   constructor() {
     try {
-      this.#editor.find(NO_CONNECTION);
+      this.#editor.probe();
     } catch (error) {
       this.#editor[Symbol.dispose]();
       throw error;

@@ -1,5 +1,6 @@
 /** Reads and writes single entries of conntrack, over a socket in the network namespace of the calling thread. */
 import { constants } from 'node:os';
+import { toIp } from '../../../lib/net/ip.ts';
 import { decodeError, type Message, type Request } from '../codec.ts';
 import { NLM_F, NLMSG } from '../constants.ts';
 import { errnoError, malformed } from '../errors.ts';
@@ -9,12 +10,14 @@ import {
   CT_MSG,
   EntryDecoder,
   entryRequest,
-  establishedEntryRequest,
+  IP_PROTOCOL,
+  newEntryRequest,
   type Tuple,
 } from './conntrack.ts';
 
 const OP = 'update a conntrack entry';
 const { ENOENT, EEXIST } = constants.errno;
+const LOOPBACK = toIp('127.0.0.1');
 
 /**
  * Finds, changes and deletes entries by their tuple, in either direction. The constructor and the methods
@@ -22,6 +25,11 @@ const { ENOENT, EEXIST } = constants.errno;
  */
 export class ConntrackEditor implements Disposable {
   readonly #socket = new NetlinkSocket(NETLINK_NETFILTER);
+
+  /** Sends a test request: only that reveals a kernel without nf_conntrack_netlink. */
+  probe(): void {
+    this.find({ protocol: IP_PROTOCOL.tcp, src: LOOPBACK, dst: LOOPBACK, srcPort: 0, dstPort: 0 });
+  }
 
   find(tuple: Tuple): ConntrackEntry | null {
     const response = this.#request(entryRequest(CT_MSG.get, 0, tuple), ENOENT);
@@ -42,7 +50,15 @@ export class ConntrackEditor implements Disposable {
    * which a packet may just have created.
    */
   createEstablished(fromClient: Tuple, timeoutSeconds: number): void {
-    this.#request(establishedEntryRequest(fromClient, timeoutSeconds), EEXIST);
+    this.#request(newEntryRequest(fromClient, 'established', timeoutSeconds), EEXIST);
+  }
+
+  /** Creates the entry of a TCP connection without NAT, in place of any entry that has the tuple. */
+  replace(fromClient: Tuple, state: 'synSent' | 'established', timeoutSeconds: number): void {
+    const request = newEntryRequest(fromClient, state, timeoutSeconds);
+    if (this.#request(request, EEXIST) !== null) return;
+    this.delete(fromClient);
+    this.#request(request, EEXIST);
   }
 
   [Symbol.dispose](): void {

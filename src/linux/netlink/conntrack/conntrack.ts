@@ -45,7 +45,13 @@ export const PROTOCOL_NAMES: ReadonlyMap<number, 'tcp' | 'udp' | 'sctp' | 'icmp'
   [IP_PROTOCOL.icmpv6, 'icmp'],
 ]);
 /** The bits of an entry's status (IPS_*). */
-export const CT_STATUS = { seenReply: 0x2, confirmed: 0x8, srcNat: 0x10, dstNat: 0x20 } as const;
+export const CT_STATUS = {
+  seenReply: 0x2,
+  assured: 0x4,
+  confirmed: 0x8,
+  srcNat: 0x10,
+  dstNat: 0x20,
+} as const;
 export const TCP_STATE = { synSent: 1, established: 3, timeWait: 7, close: 8 } as const;
 
 /** One direction of a connection. Missing ports are 0, except that `srcPort` holds the identifier of ICMPv4. */
@@ -137,18 +143,23 @@ export function lookupRequest(key: string): Request {
 }
 
 /**
- * The request that creates the entry of an open TCP connection. The TCP window is unknown, so window checks are turned
- * off (`liberal`).
+ * The request that creates the entry of a TCP connection that is open, or whose SYN has no response yet. The TCP window
+ * is unknown, so window checks are turned off (`liberal`).
  */
-export function establishedEntryRequest(fromClient: Tuple, timeoutSeconds: number): Request {
+export function newEntryRequest(
+  fromClient: Tuple,
+  state: 'synSent' | 'established',
+  timeoutSeconds: number,
+): Request {
+  const status = state === 'synSent' ? 0 : CT_STATUS.seenReply | CT_STATUS.assured;
   const flagsAndMask = Uint8Array.of(TCP_FLAG.liberal, TCP_FLAG.liberal);
   return entryRequest(CT_MSG.new, NLM_F.create | NLM_F.exclusive | NLM_F.ack, fromClient, (writer) => {
     writeTuple(writer, CTA.reply, reversed(fromClient));
-    writer.attributeU32be(CTA.status, CT_STATUS.seenReply | CT_STATUS.confirmed);
+    writer.attributeU32be(CTA.status, status | CT_STATUS.confirmed);
     writer.attributeU32be(CTA.timeout, timeoutSeconds);
     writer.nested(CTA.protocolInfo, () =>
       writer.nested(CTA_PROTOINFO_TCP, () => {
-        writer.attributeU8(CTA_PROTOINFO_TCP_STATE, TCP_STATE.established);
+        writer.attributeU8(CTA_PROTOINFO_TCP_STATE, TCP_STATE[state]);
         writer.attribute(CTA_PROTOINFO_TCP_FLAGS_ORIGINAL, flagsAndMask);
         writer.attribute(CTA_PROTOINFO_TCP_FLAGS_REPLY, flagsAndMask);
       }),

@@ -10,9 +10,10 @@ const { link, ipv4Route, ipv6Route, ipv4Rule, ipv6Rule } = RTNLGRP;
 const GROUPS = [link, RTNLGRP_TC, ipv4Route, ipv6Route, ipv4Rule, ipv6Rule];
 const TC_TYPES: readonly number[] = Object.values(RTM_TC);
 
-/** What has changed. If `hasLinkChanged` is false and `trafficControlOf` is empty, it was a route or a routing rule. */
+/** What has changed. If no field names anything, it was a routing rule. */
 export interface ForwardingChange {
   readonly hasLinkChanged: boolean;
+  readonly hasRouteChanged: boolean;
   /** The interfaces whose qdiscs or filters have changed; `all` if events were lost. */
   readonly trafficControlOf: readonly number[] | 'all';
 }
@@ -30,16 +31,18 @@ export function watchForwarding(
     socket.listen(GROUPS, () => {
       const trafficControlOf: number[] = [];
       let hasLinkChanged = false;
+      let hasRouteChanged = false;
       let hasEvent = false;
       const note = ({ type, data }: Message): boolean => {
         hasEvent = true;
         hasLinkChanged ||= type === RTM.newLink || type === RTM.delLink;
+        hasRouteChanged ||= type === RTM.newRoute || type === RTM.delRoute;
         if (TC_TYPES.includes(type)) trafficControlOf.push(interfaceOf(data));
         return false;
       };
       const wereLost = socket.takeEvents(note);
-      if (wereLost) listener({ hasLinkChanged: true, trafficControlOf: 'all' });
-      else if (hasEvent) listener({ hasLinkChanged, trafficControlOf });
+      if (wereLost) listener({ hasLinkChanged: true, hasRouteChanged: true, trafficControlOf: 'all' });
+      else if (hasEvent) listener({ hasLinkChanged, hasRouteChanged, trafficControlOf });
     });
   });
 }

@@ -137,6 +137,11 @@ export class Holds {
     return [...new Set(this.#inEffect(address).flatMap(({ opensAtMs }) => [...opensAtMs.keys()]))];
   }
 
+  /** Whether any rule may refuse a request to an address. */
+  isHeld(address: Ip): boolean {
+    return this.#inEffect(address).length > 0;
+  }
+
   /** The hosts whose confirmation any hold still needs, even one whose owner is back. */
   get unconfirmed(): ReadonlySet<NodeId> {
     const hosts = new Set<NodeId>();

@@ -100,6 +100,12 @@ export class ReuseGuard implements AsyncDisposable {
     return this.#holds.closedTo(address);
   }
 
+  /** Whether the rules pass every request to this address of a container of the last catalog, as long as it keeps its ports. */
+  isOpen(address: Ip, { id }: LocalContainer): boolean {
+    const isBound = (this.#portsOf.get(address)?.id ?? id) === id && !this.#newOwners.waiting.has(address);
+    return this.ports !== null && isBound && !this.#holds.isHeld(address);
+  }
+
   /**
    * The addresses of these containers that refuse other hosts, and will open within seconds. Call it before the containers
    * are announced.

@@ -1,0 +1,175 @@
+/** Hosts whose containers can take the shortcut: with Docker's rules, a fake engine, and containers that have a real process. */
+import { readFileSync } from 'node:fs';
+import { ipAdd, ipOfCidr } from '../../../src/lib/net/ip.ts';
+import { eventually, until } from '../eventually.ts';
+import type { FakeContainer } from '../fakes/fake-engine.ts';
+import type { Agent } from './agent.ts';
+import { routed } from './cluster.ts';
+import { DOCKER_RULES, startDocker } from './docker-rules.ts';
+import { Echo } from './echo.ts';
+import { ServiceAgent } from './fast-path.ts';
+import type { Container, Host, L2, Lab } from './lab.ts';
+import { LightHost } from './light-containers.ts';
+import type { Namespace } from './namespace.ts';
+
+/** The MAC of every bridge, as `LightHost` sets it. */
+export const BRIDGE_MAC = '02:00:00:00:00:01';
+const ECHOES = 10;
+
+export interface BoxOptions {
+  /** A named network; by default docker0. */
+  readonly network?: string;
+  /** The last byte of the address on docker0; by default the next one. */
+  readonly number?: number;
+  readonly entry?: Partial<FakeContainer>;
+}
+
+export class ShortcutHost implements AsyncDisposable {
+  readonly host: Host;
+  /** Tests replace it to run another build. */
+  agent: Agent;
+  readonly #lab: Lab;
+  readonly #light: LightHost;
+  readonly #ids = new Map<Container, string>();
+  #created = 0;
+  #onDocker0 = 0;
+
+  private constructor(lab: Lab, host: Host, light: LightHost) {
+    this.#lab = lab;
+    this.#light = light;
+    this.host = host;
+    this.agent = light.agent;
+  }
+
+  /** Two hosts on one switch, in a cluster of their own. All such pairs have the same addresses. */
+  static async pair(
+    lab: Lab,
+    name: string,
+    options: readonly string[] = [],
+  ): Promise<{ readonly l2: L2; readonly a: ShortcutHost; readonly b: ShortcutHost }> {
+    const l2 = await lab.l2(name);
+    const create = async (letter: string, address: string): Promise<ShortcutHost> => {
+      const host = await lab.host(`${name}${letter}`, { l2, address });
+      return new ShortcutHost(lab, host, await LightHost.on(lab, host, ServiceAgent));
+    };
+    const [a, b] = await Promise.all([create('a', '10.99.1.11/24'), create('b', '10.99.1.12/24')]);
+    const all = ['--iface', 'eth0', ...options];
+    const { token } = await a.agent.init(['--network', '10.5.0.0/16', ...all]);
+    await b.agent.join(token, [a.host.address], ['--learner', ...all]);
+    await routed([a.agent, b.agent]);
+    await Promise.all([a.#startDocker(), b.#startDocker()]);
+    return { l2, a, b };
+  }
+
+  get engine(): LightHost['engine'] {
+    return this.#light.engine;
+  }
+
+  /** How many packets the host's IP stack has forwarded. Packets on the shortcut are missing from that. */
+  async forwarded(): Promise<number> {
+    return Number(/^Ip:(?: \d+){5} (\d+)/m.exec(await this.#procNet('snmp'))?.[1]);
+  }
+
+  /** The conntrack entries of TCP that have this port. */
+  async entries(port: number): Promise<readonly string[]> {
+    const lines = (await this.#procNet('nf_conntrack')).split('\n');
+    return lines.filter((line) => line.includes(' tcp ') && line.includes(`port=${port} `));
+  }
+
+  /** Starts a container, and tells the agent. */
+  async run({ network, number, entry }: BoxOptions = {}): Promise<Container> {
+    const name = `${this.host.name}${++this.#created}`;
+    const made = network
+      ? await this.#light.create(name, network, {})
+      : await this.#createOnDocker0(name, number);
+    const described = { ...made.entry, ...entry };
+    this.#ids.set(made.namespace, described.Id);
+    this.#light.start(described);
+    return made.namespace;
+  }
+
+  /** Removes a container's interface, and tells the agent. */
+  async remove(container: Container): Promise<void> {
+    const id = this.#ids.get(container);
+    await container.tryRun(['ip', 'link', 'delete', 'eth0']);
+    this.engine.containers = this.engine.containers.filter(({ Id }) => Id !== id);
+    this.engine.emit({ Type: 'container', Action: 'destroy', Actor: { ID: id } });
+    await this.host.ip('neighbour flush dev docker0');
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.engine[Symbol.asyncDispose]();
+  }
+
+  async #procNet(file: string): Promise<string> {
+    const pid = this.host.programs.find(({ running }) => running)?.pid;
+    return pid === undefined
+      ? await this.host.run(['cat', `/proc/net/${file}`])
+      : readFileSync(`/proc/${pid}/net/${file}`, 'utf8');
+  }
+
+  async #startDocker(): Promise<void> {
+    const { host, engine, agent } = this;
+    const rules = DOCKER_RULES.find(({ name }) => name === '28.2');
+    if (rules === undefined) throw new Error('the rules of Docker 28.2 are missing');
+    const gateway = ipOfCidr(agent.gateway);
+    await host.configure([
+      `link add docker0 up mtu 1450 address ${BRIDGE_MAC} type bridge`,
+      `address add ${agent.gateway} dev docker0`,
+    ]);
+    await startDocker(host, 'nft', rules, { subnet: agent.subnet, container: ipAdd(gateway, 1) });
+    const Options = {
+      'com.docker.network.bridge.default_bridge': 'true',
+      'com.docker.network.bridge.name': 'docker0',
+    };
+    const IPAM = { Config: [{ Subnet: agent.subnet, Gateway: gateway }] };
+    const docker0 = { Id: 'bridge', Name: 'bridge', Driver: 'bridge', Scope: 'local', IPAM, Options };
+    engine.networks = [...engine.networks, docker0];
+    engine.emit({ Type: 'network', Action: 'create' });
+  }
+
+  async #createOnDocker0(name: string, number = ++this.#onDocker0 + 1) {
+    const { gateway } = this.agent;
+    const address = ipAdd(ipOfCidr(gateway), number - 1);
+    const link = { address: gateway.replace(/.*(?=\/)/, address), gateway, mtu: 1450 };
+    const namespace = await this.#lab.container(name, this.host, link);
+    const program = namespace.start(['sh', '-c', 'echo started; exec sleep infinity']);
+    await program.line(/started/);
+    return {
+      namespace,
+      entry: { Id: name, Names: [`/${name}`], networks: ['bridge'], address, pid: program.pid },
+    };
+  }
+}
+
+/** For each host, whether the connection's packets bypass its IP stack. Rejects if an echo is lost. */
+export async function bypasses(
+  hosts: readonly ShortcutHost[],
+  echo: Pick<Echo, 'echoesTimes'>,
+): Promise<readonly boolean[]> {
+  const count = (): Promise<number[]> => Promise.all(hosts.map((host) => host.forwarded()));
+  const before = await count();
+  if (!(await echo.echoesTimes(ECHOES))) throw new Error('an echo was lost');
+  return (await count()).map((after, place) => after - (before[place] ?? 0) < ECHOES);
+}
+
+/** Opens connections until one takes the shortcut on all these hosts. */
+export function openShortcut(hosts: readonly ShortcutHost[], from: Namespace, to: Container): Promise<Echo> {
+  return eventually(`a connection from ${from.name} to ${to.name} takes the shortcut`, async () => {
+    const echo = await Echo.open(from, to, to.address);
+    if ((await bypasses(hosts, echo)).every(Boolean)) return echo;
+    echo[Symbol.dispose]();
+    return undefined;
+  });
+}
+
+/** Waits until the host routes an address through this device. */
+export function routesBy(
+  { host }: ShortcutHost,
+  address: string,
+  device: 'eth0' | 'flannel.1',
+): Promise<void> {
+  return until(`${host.name} routes ${address} by ${device}`, async () =>
+    (await host.tryRun(['ip', 'route', 'get', address])).stdout.includes(` dev ${device} `),
+  );
+}
