@@ -105,18 +105,18 @@ test("following other programs' rules is no repair, but restoring ours is", asyn
 });
 
 test.each(['nft', 'legacy'] as const)(
-  "with iptables-%s, the tunnel shortcut follows Docker's containers without a repair",
+  "with iptables-%s, the tunnel bypass follows Docker's containers without a repair",
   async (variant) => {
     const tunnelEndpoint = { ip: toIp('10.99.1.11'), port: 8472 };
     const families = WITHOUT_NETWORK.families.map((family) => ({ ...family, tunnelEndpoint }));
     const config = { ...WITHOUT_NETWORK, families };
     const { firewall } = firewallOn(host, variant);
-    const shortcuts = async (): Promise<number> =>
+    const bypasses = async (): Promise<number> =>
       (await iptables(host, variant, '-t raw -S PREROUTING')).split('--dport 8472').length - 1;
     const stateAfter = async (action: '-A' | '-D', ...containers: readonly number[]): Promise<unknown> => {
       const drops = containers.map((n) => `-t raw ${action} PREROUTING -d 10.5.1.${n} ! -i docker0 -j DROP`);
       await iptables(host, variant, ...drops);
-      return [await firewall.apply(config), await shortcuts()];
+      return [await firewall.apply(config), await bypasses()];
     };
     await stateAfter('-A', 2, 3, 4, 5);
 

@@ -87,7 +87,7 @@ const CONTAINERS: readonly LocalContainer[] = [
 export const JOBS: readonly LocalContainer[] = [
   container('job-1', 'compose', 8, '172.18.0.11', 'fd18::11'),
   container('job-2', 'own', 9, '10.5.1.12', 'fd05:0:0:1::12'),
-  // It stands for five containers, whose drops make the tunnel shortcut worthwhile.
+  // It stands for five containers, whose drops make the tunnel bypass worthwhile.
   container('job-3', 'compose', 10, ...[13, 14, 15, 16, 17].flatMap((n) => [`172.18.0.${n}`, `fd18::${n}`])),
 ];
 

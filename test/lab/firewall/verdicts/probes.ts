@@ -56,7 +56,7 @@ const KINDS: readonly Kind[] = [
   { name: 'DNS connection', port: 53, tcp: { flags: syn, reply: syn | ack } },
   { name: 'stray reset', port: 80, tcp: { flags: rst, reply: null } },
 ];
-/** The tunnel shortcut must not open this port of containers. */
+/** The tunnel bypass must not open this port of containers. */
 const TO_TUNNEL_PORT: Kind = { name: 'datagram to port 8472', port: TUNNEL_PORT };
 const FORGED_KINDS: readonly Kind[] = [DATAGRAM, CLUSTER_QUERY];
 

@@ -93,7 +93,7 @@ const LAYOUTS: readonly Layout[] = [
 
 const RESTART_JOBS: readonly Step[] = JOBS.map((restart) => ({ restart }));
 const DROP_DATAGRAMS = '-p udp --dport 80 -j DROP';
-/** Rules that stop the datagrams from `web` to `remote`, and that a misplaced shortcut would skip. */
+/** Rules that stop the datagrams from `web` to `remote`, and that a misplaced bypass would skip. */
 const OBSTACLES: Readonly<Record<string, readonly Step[]>> = {
   'an inserted drop': [rawRule('-I', () => DROP_DATAGRAMS)],
   'an appended drop': [rawRule('-A', () => DROP_DATAGRAMS)],
@@ -128,7 +128,7 @@ const MASQUERADE_VPN: Step = {
 };
 
 const DROP_OUTER = `${OUTER_PROBES} -j DROP`;
-/** Rules that stop VXLAN's outer packets, and that a misplaced tunnel shortcut would skip. */
+/** Rules that stop VXLAN's outer packets, and that a misplaced tunnel bypass would skip. */
 const TUNNEL_OBSTACLES: Readonly<Record<string, readonly Step[]>> = {
   'an inserted drop': [rawRule('-I', () => DROP_OUTER), ...RESTART_JOBS],
   'an appended drop': [...RESTART_JOBS, rawRule('-A', () => DROP_OUTER)],
@@ -443,7 +443,7 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
       await compareAllClasses('with the agent back');
     });
 
-    test('down leaves no shortcut, and no way out for packets to remote containers', async () => {
+    test('down leaves no bypass, and no way out for packets to remote containers', async () => {
       await replaceRules(stepsOf());
       await onBoth(({ agent }) => agent.json(['down']));
       await compare('after down', departs);

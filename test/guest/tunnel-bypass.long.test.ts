@@ -14,7 +14,7 @@ const MODES = [
 ] as const;
 
 describe.each(MODES)('WireGuard over $Mode', ({ Mode, tool, family, address }) => {
-  const SHORTCUT = `-A PREROUTING -d ${address} -p udp -m udp --dport ${PORT} -j TSFLANNEL-RAW`;
+  const BYPASS = `-A PREROUTING -d ${address} -p udp -m udp --dport ${PORT} -j TSFLANNEL-RAW`;
   let a: Agent;
   let box: Named<Container>;
 
@@ -36,17 +36,17 @@ describe.each(MODES)('WireGuard over $Mode', ({ Mode, tool, family, address }) =
   });
 
   const raw = (line: string): Promise<string> => a.host.run([tool, '-t', 'raw', ...line.split(' ')]);
-  const hasShortcut = async (): Promise<boolean> => (await raw('-S PREROUTING')).includes(SHORTCUT);
+  const hasBypass = async (): Promise<boolean> => (await raw('-S PREROUTING')).includes(BYPASS);
   const isReached = async (): Promise<boolean> =>
     (await ping(box('b'), box('a').addresses[family] ?? '')).received === 1;
 
   test("the outer packets skip Docker's drops", async () => {
     const own = box('a').addresses[family] ?? '';
     for (const digit of [1, 2, 3, 4, 5]) await raw(`-A PREROUTING -d ${own}${digit} ! -i docker0 -j DROP`);
-    await becomes('the tunnel shortcut', hasShortcut, true);
+    await becomes('the tunnel bypass', hasBypass, true);
     await becomes('the way to the container', isReached, true);
 
-    // An agent would move the shortcut behind this counter.
+    // An agent would move the bypass behind this counter.
     await a.stop();
     await raw(`-A PREROUTING -p udp --dport ${PORT}`);
     expect(await isReached()).toBe(true);
@@ -56,7 +56,7 @@ describe.each(MODES)('WireGuard over $Mode', ({ Mode, tool, family, address }) =
   test('an appended drop of the outer packets holds once the agent is back', async () => {
     await raw(`-A PREROUTING -p udp --dport ${PORT} -j DROP`);
     await a.agent();
-    await becomes('the tunnel shortcut', hasShortcut, false);
+    await becomes('the tunnel bypass', hasBypass, false);
     expect(await isReached()).toBe(false);
   });
 });
