@@ -12,6 +12,7 @@ import {
   entryRequest,
   IP_PROTOCOL,
   newEntryRequest,
+  type Progress,
   type Tuple,
 } from './conntrack.ts';
 
@@ -50,12 +51,12 @@ export class ConntrackEditor implements Disposable {
    * which a packet may just have created.
    */
   createEstablished(fromClient: Tuple, timeoutSeconds: number): void {
-    this.#request(newEntryRequest(fromClient, 'established', timeoutSeconds), EEXIST);
+    this.#request(newEntryRequest(fromClient, 'pickedUp', timeoutSeconds), EEXIST);
   }
 
   /** Creates the entry of a TCP connection without NAT, in place of any entry that has the tuple. */
-  replace(fromClient: Tuple, state: 'synSent' | 'established', timeoutSeconds: number): void {
-    const request = newEntryRequest(fromClient, state, timeoutSeconds);
+  replace(fromClient: Tuple, progress: Progress, timeoutSeconds: number): void {
+    const request = newEntryRequest(fromClient, progress, timeoutSeconds);
     if (this.#request(request, EEXIST) !== null) return;
     this.delete(fromClient);
     this.#request(request, EEXIST);

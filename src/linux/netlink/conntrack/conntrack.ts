@@ -142,24 +142,25 @@ export function lookupRequest(key: string): Request {
   return { type: CT_MSG.get, flags: 0, write: (writer) => writer.raw(Buffer.from(key, 'latin1')) };
 }
 
+/** How far a TCP connection has come. `pickedUp` is open too, but nobody has seen its SYN, so its direction is a guess. */
+export type Progress = 'synSent' | 'established' | 'pickedUp';
+
 /**
- * The request that creates the entry of a TCP connection that is open, or whose SYN has no response yet. The TCP window
- * is unknown, so window checks are turned off (`liberal`).
+ * The request that creates the entry of a TCP connection. The TCP window is unknown, so window checks are turned off
+ * (`liberal`).
  */
-export function newEntryRequest(
-  fromClient: Tuple,
-  state: 'synSent' | 'established',
-  timeoutSeconds: number,
-): Request {
-  const status = state === 'synSent' ? 0 : CT_STATUS.seenReply | CT_STATUS.assured;
-  const flagsAndMask = Uint8Array.of(TCP_FLAG.liberal, TCP_FLAG.liberal);
+export function newEntryRequest(fromClient: Tuple, progress: Progress, timeoutSeconds: number): Request {
+  const isOpen = progress !== 'synSent';
+  const status = isOpen ? CT_STATUS.seenReply | CT_STATUS.assured : 0;
+  const flags = TCP_FLAG.liberal | (progress === 'pickedUp' ? 0 : TCP_FLAG.windowScale);
+  const flagsAndMask = Uint8Array.of(flags, flags);
   return entryRequest(CT_MSG.new, NLM_F.create | NLM_F.exclusive | NLM_F.ack, fromClient, (writer) => {
     writeTuple(writer, CTA.reply, reversed(fromClient));
     writer.attributeU32be(CTA.status, status | CT_STATUS.confirmed);
     writer.attributeU32be(CTA.timeout, timeoutSeconds);
     writer.nested(CTA.protocolInfo, () =>
       writer.nested(CTA_PROTOINFO_TCP, () => {
-        writer.attributeU8(CTA_PROTOINFO_TCP_STATE, TCP_STATE[state]);
+        writer.attributeU8(CTA_PROTOINFO_TCP_STATE, isOpen ? TCP_STATE.established : TCP_STATE.synSent);
         writer.attribute(CTA_PROTOINFO_TCP_FLAGS_ORIGINAL, flagsAndMask);
         writer.attribute(CTA_PROTOINFO_TCP_FLAGS_REPLY, flagsAndMask);
       }),
