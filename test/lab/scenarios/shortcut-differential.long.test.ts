@@ -1,0 +1,634 @@
+/**
+ * Does the same in two clusters, one with `--shortcut=false`, and compares the results. For crafted packets that is every byte
+ * that arrives in any container. For real connections it is whether they open and carry data.
+ *
+ *     client, neighbour, named client, other ── a ──┬── b ── server, named server
+ *                                                 switch
+ */
+import { once } from 'node:events';
+import { createServer, type Socket } from 'node:net';
+import { afterAll, describe, expect, test } from 'vitest';
+import { type Ip, ipAdd, maskIp, toIp } from '../../../src/lib/net/ip.ts';
+import { becomes, eventually, until } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import {
+  fragments,
+  type IpHeader,
+  icmpError,
+  ipPacket,
+  PROTOCOL,
+  protocolOf,
+  TCP_FLAG,
+  tcpPacket,
+  vxlanPacket,
+} from '../../support/lab/crafted-packets.ts';
+import { Echo } from '../../support/lab/echo.ts';
+import { inNamespace } from '../../support/lab/in-namespace.ts';
+import type { Container, L2, Lab } from '../../support/lab/lab.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { dropOnSwitch } from '../../support/lab/packet-drops.ts';
+import { PacketTap } from '../../support/lab/packet-tap.ts';
+import { BRIDGE_MAC, bypasses, openShortcut, routesBy, ShortcutHost } from '../../support/lab/shortcut.ts';
+import { happens, open } from '../../support/lab/sockets.ts';
+import { macOf } from '../../support/lab/tapped-network.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { type ReleasedBuild, unpackReleasedBuild } from '../../support/releases/build.ts';
+
+const { ack, fin, psh, rst, syn, urg } = TCP_FLAG;
+const BOXES = ['client', 'server', 'namedClient', 'namedServer', 'neighbour', 'other'] as const;
+type Box = (typeof BOXES)[number];
+type Sender = Box | 'a' | 'b' | 'switch to a' | 'switch to b';
+const ENDS = { shared: ['client', 'server'], named: ['namedClient', 'namedServer'] } as const;
+/** The server's port of crafted connections. The containers' kernels would reject those packets, so they do not get them. */
+const CRAFTED_PORT = 80;
+const MUTE = `table ip mute { chain prerouting { type filter hook prerouting priority -500;
+  ip protocol != tcp drop; ip frag-off & 0x1fff != 0 drop; tcp sport ${CRAFTED_PORT} drop; tcp dport ${CRAFTED_PORT} drop; }; }`;
+/** Without its probes the direct path is not used, but forged packets still arrive by it. */
+const DIRECT_PROBES = ['ip daddr 10.5.0.0/16 icmp type echo-request', 'ip daddr 10.5.0.0/16 udp sport 61000'];
+const NON_MEMBER = toIp('10.99.1.66');
+/** The wait for a connection that must not open. */
+const BLOCKED_MS = 1_500;
+
+/** One of the two clusters. */
+class World {
+  readonly boxes: Record<Box, Container>;
+  readonly l2: L2;
+  readonly a: ShortcutHost;
+  readonly b: ShortcutHost;
+  readonly hasShortcut: boolean;
+  readonly #taps = new Map<Sender, { readonly tap: PacketTap; readonly to: Buffer }>();
+
+  private constructor(pair: Pick<World, 'l2' | 'a' | 'b'>, boxes: World['boxes'], hasShortcut: boolean) {
+    ({ l2: this.l2, a: this.a, b: this.b } = pair);
+    this.boxes = boxes;
+    this.hasShortcut = hasShortcut;
+  }
+
+  static async start(lab: Lab, hasShortcut: boolean): Promise<World> {
+    const pair = await ShortcutHost.pair(lab, hasShortcut ? 's' : 'o', [`--shortcut=${hasShortcut}`]);
+    const { a, b, l2 } = pair;
+    for (const name of ['back', 'front']) await a.agent.json(['network', 'create', name]);
+    const boxes = {
+      client: await a.run(),
+      neighbour: await a.run(),
+      server: await b.run(),
+      namedClient: await a.run({ network: 'back' }),
+      namedServer: await b.run({ network: 'back' }),
+      other: await a.run({ network: 'front' }),
+    };
+    const world = new World(pair, boxes, hasShortcut);
+    const bridge = Buffer.from(BRIDGE_MAC.replaceAll(':', ''), 'hex');
+    for (const name of BOXES) {
+      await boxes[name].run(['nft', MUTE]);
+      world.#taps.set(name, { tap: new PacketTap(boxes[name], 'eth0'), to: bridge });
+    }
+    for (const [name, { host }, peer] of [
+      ['a', a, b],
+      ['b', b, a],
+    ] as const) {
+      await host.run(['sysctl', 'net.ipv4.icmp_ratemask=0']);
+      world.#taps.set(name, { tap: new PacketTap(host, 'eth0'), to: await macOf(peer.host, 'eth0') });
+      world.#taps.set(`switch to ${name}`, {
+        tap: new PacketTap(l2, l2.bridge),
+        to: await macOf(host, 'eth0'),
+      });
+    }
+    return world;
+  }
+
+  /** The hosts on which a connection must take the shortcut before a case counts. */
+  shortcutHosts(...hosts: readonly ('a' | 'b')[]): readonly ShortcutHost[] {
+    return this.hasShortcut ? hosts.map((name) => this[name]) : [];
+  }
+
+  /** Sends packets, and returns what then arrives in each container. Markers there and back show that nothing is under way. */
+  async send(ends: readonly [Box, Box], ...packets: readonly Sent[]): Promise<readonly string[]> {
+    const arrived: string[] = [];
+    const collect = (): readonly Box[] =>
+      BOXES.flatMap((name) =>
+        (this.#taps.get(name)?.tap.take() ?? []).flatMap((packet) => {
+          if (protocolOf(packet) === PROTOCOL.experiment) return name;
+          // A host gives its own ICMP errors a random id.
+          if (protocolOf(packet) === PROTOCOL.icmp) packet.fill(0, 4, 6).fill(0, 10, 12);
+          arrived.push(`${name} ${packet.toString('hex')}`);
+          return [];
+        }),
+      );
+    const [first, second] = ends;
+    for (const [sender, packet] of packets) this.#inject(sender, packet);
+    for (const [from, to] of [
+      [first, second],
+      [second, first],
+      [first, second],
+    ] as const) {
+      const header = { from: toIp(this.boxes[from].address), to: toIp(this.boxes[to].address) };
+      this.#inject(from, ipPacket(header, PROTOCOL.experiment, Buffer.alloc(8)));
+      if (!collect().includes(to)) await until('the marker arrives', () => collect().includes(to));
+    }
+    return arrived.sort();
+  }
+
+  async close(): Promise<void> {
+    for (const { tap } of this.#taps.values()) tap.close();
+    await Promise.all([this.a, this.b].map((host) => host[Symbol.asyncDispose]()));
+  }
+
+  #inject(sender: Sender, packet: Buffer): void {
+    const exit = this.#taps.get(sender);
+    exit?.tap.send(packet, exit.to);
+  }
+}
+
+type Sent = readonly [Sender, Buffer];
+
+/** The packets of one crafted connection. */
+class Crafted {
+  readonly ends: readonly [Box, Box];
+  readonly client: Ip;
+  readonly server: Ip;
+  readonly #port: number;
+
+  constructor({ boxes }: World, network: keyof typeof ENDS, port: number) {
+    this.ends = ENDS[network];
+    this.client = toIp(boxes[this.ends[0]].address);
+    this.server = toIp(boxes[this.ends[1]].address);
+    this.#port = port;
+  }
+
+  request(flags: number, header: Partial<IpHeader> = {}, bytes = 0): Buffer {
+    const segment = {
+      ports: [this.#port, CRAFTED_PORT] as const,
+      flags,
+      sequence: flags & syn ? 100 : 101,
+      acknowledged: flags & ack ? 501 : 0,
+    };
+    return tcpPacket({ from: this.client, to: this.server, ...header }, segment, Buffer.alloc(bytes, 'q'));
+  }
+
+  response(flags: number, header: Partial<IpHeader> = {}, bytes = 0): Buffer {
+    const segment = {
+      ports: [CRAFTED_PORT, this.#port] as const,
+      flags,
+      sequence: flags & syn ? 500 : 501,
+      acknowledged: 101,
+    };
+    return tcpPacket({ from: this.server, to: this.client, ...header }, segment, Buffer.alloc(bytes, 'r'));
+  }
+
+  /** Packets of the client and the server in turns. */
+  exchange(...flags: readonly number[]): readonly Sent[] {
+    return flags.map((each, place) =>
+      place % 2 === 0 ? [this.ends[0], this.request(each)] : [this.ends[1], this.response(each)],
+    );
+  }
+}
+
+/** Unusual packets. `flags` are those of a SYN if the connection is not open yet, and else those of data. */
+type Oddity = (flow: Crafted, flags: number, world: World) => readonly Sent[] | Promise<readonly Sent[]>;
+
+const own =
+  (make: (flow: Crafted, flags: number) => Buffer | readonly Buffer[]): Oddity =>
+  (flow, flags) =>
+    [make(flow, flags)].flat().map((packet) => [flow.ends[0], packet]);
+const hostOf = (address: Ip, number: number): Ip => ipAdd(maskIp(address, 24), number);
+const errorFrom =
+  (sender: Sender, from: (world: World) => string, kind: 'unreachable' | 'too-big'): Oddity =>
+  (flow, flags, world) => [
+    [flow.ends[0], flow.request(flags)],
+    [sender, icmpError({ from: toIp(from(world)), to: flow.client }, kind, flow.request(flags))],
+  ];
+
+const ODDITIES: Readonly<Record<string, Oddity>> = {
+  'a plain packet': own((flow, flags) => flow.request(flags, {}, 100)),
+  'a repeated packet': own((flow, flags) => [flow.request(flags), flow.request(flags)]),
+  'a TTL of 1': own((flow, flags) => flow.request(flags, { ttl: 1 })),
+  'a TTL of 2': own((flow, flags) => flow.request(flags, { ttl: 2 })),
+  'a type of service': own((flow, flags) => flow.request(flags, { tos: 0x12 })),
+  'IP options': own((flow, flags) => flow.request(flags, { hasOptions: true })),
+  fragments: own((flow, flags) =>
+    fragments({ from: flow.client, to: flow.server }, flow.request(flags, {}, 200), 64),
+  ),
+  'a wrong header checksum': own((flow, flags) => flow.request(flags).fill(0xab, 10, 12)),
+  'a truncated packet': own((flow, flags) => flow.request(flags, {}, 100).subarray(0, 80)),
+  'the largest packet': own((flow, flags) => flow.request(flags, {}, 1_410)),
+  'SYN with FIN': own((flow) => flow.request(syn | fin)),
+  'SYN with RST': own((flow) => flow.request(syn | rst)),
+  'no flags': own((flow) => flow.request(0)),
+  'urgent data': own((flow) => flow.request(ack | urg, {}, 1)),
+  "the client's reset": own((flow) => flow.request(rst)),
+  "the server's reset": (flow, flags) => [...flow.exchange(flags), [flow.ends[1], flow.response(rst | ack)]],
+  "the server's SYN": (flow) => [[flow.ends[1], flow.response(syn)]],
+  "a neighbour's forgery": (flow, flags) => [['neighbour', flow.request(flags)]],
+  "another network's forgery": (flow, flags) => [['other', flow.request(flags)]],
+  'a forged response from a container': (flow) => [
+    ['neighbour', flow.response(ack)],
+    ['other', flow.response(ack)],
+  ],
+  "a non-member's forgery": (flow, flags) => [
+    ['switch to b', flow.request(flags)],
+    ['switch to a', flow.response(ack)],
+  ],
+  "a non-member's reset": (flow) => [
+    ['switch to b', flow.request(rst)],
+    ['switch to a', flow.response(rst)],
+  ],
+  "a non-member's VXLAN packet": async (flow, flags, { a, b }) => {
+    const macs = [await macOf(a.host, 'flannel.1'), await macOf(b.host, 'flannel.1')] as const;
+    return [
+      ['switch to b', vxlanPacket({ from: NON_MEMBER, to: toIp(b.host.address) }, macs, flow.request(flags))],
+    ];
+  },
+  "a member's forgery of the receiver's own subnet": (flow, flags) => [
+    ['a', flow.request(flags, { from: hostOf(flow.server, 7) })],
+  ],
+  "a member's forgery of a subnet that nobody has": (flow, flags) => [
+    ['a', flow.request(flags, { from: ipAdd(flow.client, 9 << 8) })],
+  ],
+  'a source that the container does not have': own((flow, flags) =>
+    flow.request(flags, { from: hostOf(flow.client, 77) }),
+  ),
+  'a source in another subnet': own((flow, flags) => flow.request(flags, { from: hostOf(flow.server, 77) })),
+  'a packet for another network': (flow, flags, { boxes }) =>
+    [boxes.server, boxes.namedServer].map(({ address }) => [
+      flow.ends[0],
+      flow.request(flags, { to: toIp(address) }),
+    ]),
+  'a packet from another network': (flow, flags, { boxes }) => [
+    ['other', flow.request(flags, { from: toIp(boxes.other.address) })],
+  ],
+  "the other host's base and gateway addresses": own((flow, flags) =>
+    [0, 1].map((number) => flow.request(flags, { to: hostOf(flow.server, number) })),
+  ),
+  'an ICMP error from the peer': errorFrom('b', ({ b }) => b.host.address, 'unreachable'),
+  "an ICMP error from the peer's base address": errorFrom('b', ({ b }) => b.agent.tunnelAddress, 'too-big'),
+  "a non-member's ICMP error with the peer's base address": errorFrom(
+    'switch to a',
+    ({ b }) => b.agent.tunnelAddress,
+    'too-big',
+  ),
+  "the server's ICMP error": (flow, flags) => [
+    ...flow.exchange(flags),
+    [flow.ends[1], icmpError({ from: flow.server, to: flow.client }, 'unreachable', flow.request(flags))],
+  ],
+};
+
+describe('with and without the shortcut', () => {
+  let lab: Lab;
+  let worlds: readonly [ordinary: World, shortcut: World];
+  let released: ReleasedBuild;
+  let lastPort = 10_000;
+
+  useLab(async (made) => {
+    lab = made;
+    released = await unpackReleasedBuild('2.0.0');
+    worlds = [await World.start(lab, false), await World.start(lab, true)];
+  });
+  afterAll(() => Promise.all([...worlds.map((world) => world.close()), released[Symbol.asyncDispose]()]));
+
+  const onBoth = <T>(work: (world: World) => Promise<T>): Promise<readonly T[]> =>
+    Promise.all(worlds.map(work));
+  const takes = (fromA: 'eth0' | 'flannel.1', fromB = fromA): Promise<unknown> =>
+    onBoth(async ({ a, b, boxes }) => {
+      for (const [client, server] of Object.values(ENDS))
+        await Promise.all([
+          routesBy(a, boxes[server].address, fromA),
+          routesBy(b, boxes[client].address, fromB),
+        ]);
+    });
+
+  /** Opens crafted connections until one takes the shortcut. Returns its port. */
+  function openCrafted(network: keyof typeof ENDS, hosts: readonly ('a' | 'b')[]): Promise<number> {
+    return eventually('a crafted connection takes the shortcut', async () => {
+      const port = ++lastPort;
+      const [, missed] = await onBoth(async (world) => {
+        const flow = new Crafted(world, network, port);
+        const count = async (): Promise<number[]> =>
+          Promise.all(hosts.map((name) => world[name].forwarded()));
+        const before = await count();
+        await world.send(flow.ends, ...flow.exchange(syn, syn | ack, ack));
+        return (await count()).some((after, place) => after - (before[place] ?? 0) > 3);
+      });
+      return missed ? undefined : port;
+    });
+  }
+
+  /** Sends each oddity as the first packet and amid a connection, and then ends the connection as usual. */
+  async function compareOddities(network: keyof typeof ENDS, hosts: readonly ('a' | 'b')[]): Promise<void> {
+    let delivered = 0;
+    for (const [name, oddity] of Object.entries(ODDITIES)) {
+      const openPort = await openCrafted(network, hosts);
+      for (const [port, flags] of [
+        [openPort, ack | psh],
+        [++lastPort, syn],
+      ] as const) {
+        const [expected = [], actual] = await onBoth(async (world) => {
+          const flow = new Crafted(world, network, port);
+          const rest = flow.exchange(
+            ...(flags === syn ? [syn, syn | ack] : []),
+            ack,
+            ack,
+            fin | ack,
+            fin | ack,
+            ack,
+          );
+          const steps: (readonly string[])[] = [];
+          for (const sent of [...(await oddity(flow, flags, world)), ...rest])
+            steps.push(await world.send(flow.ends, sent));
+          return steps;
+        });
+        expect.soft(actual, `${name}, ${flags === syn ? 'first' : 'amid a connection'}`).toEqual(expected);
+        delivered += expected.flat().length;
+      }
+    }
+    expect(delivered).toBeGreaterThan(10 * Object.keys(ODDITIES).length);
+  }
+
+  /** A server that echoes, for as long as the test runs. */
+  async function serve(on: Namespace, port: number): Promise<Disposable> {
+    const server = createServer((socket) => socket.on('error', () => undefined).pipe(socket));
+    inNamespace(on.netns, () => server.listen(port));
+    await once(server, 'listening');
+    return { [Symbol.dispose]: () => void server.close() };
+  }
+
+  async function echoes(socket: Socket, waitMs = 20_000): Promise<string> {
+    const text = `<${++lastPort}>`;
+    socket.write(text);
+    const reply = once(socket, 'data');
+    try {
+      if (!(await happens(reply, waitMs))) return 'no response';
+      return String((await reply)[0]) === text ? 'echoes' : 'wrong data';
+    } catch (error) {
+      return String((error as NodeJS.ErrnoException).code);
+    }
+  }
+
+  async function attempt(from: Namespace, to: string, port: number, waitMs?: number): Promise<string> {
+    const socket = open(from, to, port).on('error', () => undefined);
+    return await echoes(socket, waitMs).finally(() => socket.destroy());
+  }
+
+  /** Opens two connections from one source port, and tells whether each echoes. `between` runs once the first is open. */
+  async function sharePort(
+    from: Namespace,
+    targets: readonly (readonly [string, number])[],
+    between?: () => Promise<void>,
+  ): Promise<readonly string[]> {
+    const sourcePort = 30_000 + ++lastPort;
+    const sockets: Socket[] = [];
+    for (const [address, port] of targets) {
+      const socket = open(from, address, port, undefined, sourcePort).on('error', () => undefined);
+      sockets.push(socket);
+      await echoes(socket);
+      if (sockets.length === 1) await between?.();
+    }
+    const results: string[] = [];
+    for (const socket of sockets) results.push(await echoes(socket));
+    for (const socket of sockets) socket.destroy();
+    return results;
+  }
+
+  const warmUp = async (
+    world: World,
+    from: Container,
+    to: Container,
+    ...hosts: readonly ('a' | 'b')[]
+  ): Promise<void> => (await openShortcut(world.shortcutHosts(...hosts), from, to))[Symbol.dispose]();
+
+  test.each(['shared', 'named'] as const)(
+    'the same packets arrive on a %s network, directly',
+    async (network) => {
+      await takes('eth0');
+      await compareOddities(network, ['a', 'b']);
+    },
+  );
+
+  test('the same packets arrive through VXLAN', async () => {
+    const heals = await onBoth(({ l2 }) => dropOnSwitch(l2, DIRECT_PROBES));
+    await takes('flannel.1');
+    for (const network of ['shared', 'named'] as const) await compareOddities(network, ['a', 'b']);
+    for (const heal of heals) await heal();
+    await takes('eth0');
+  });
+
+  test('the same packets arrive over asymmetric paths', async () => {
+    // Without its agent, b keeps the direct path.
+    await onBoth(({ b }) => b.agent.stop());
+    const heals = await onBoth(({ l2 }) => dropOnSwitch(l2, DIRECT_PROBES));
+    await takes('flannel.1', 'eth0');
+    for (const network of ['shared', 'named'] as const) await compareOddities(network, ['a']);
+    for (const heal of heals) await heal();
+  });
+
+  test('the same packets arrive with one end on 2.0.0', async () => {
+    const old = await onBoth(async ({ b }) => {
+      const agent = new Agent(b.host, released.executable, { DOCKER_HOST: `unix://${b.engine.socket}` });
+      await agent.agent();
+      return agent;
+    });
+    await takes('eth0');
+    for (const network of ['shared', 'named'] as const) await compareOddities(network, ['a']);
+    for (const agent of old) await agent.stop();
+    await onBoth(({ b }) => b.agent.agent());
+  });
+
+  test('a SYN gets the same MSS on a path with a smaller MTU', async () => {
+    const sizes = await onBoth(async (world) => {
+      const { a, boxes } = world;
+      await a.host.ip('link set eth0 mtu 1300');
+      await until('the rules clamp', async () =>
+        (await a.host.run(['nft', 'list table ip tsflannel'])).includes('maxseg size set 1260'),
+      );
+      using echo = await openShortcut(world.shortcutHosts('a'), boxes.client, boxes.server);
+      const sizeIn = async (box: Container, end: string): Promise<string | undefined> =>
+        / mss:(\d+)/.exec(await box.run(['ss', '-tinH', end, '=', `:${echo.port}`]))?.[1];
+      const found = [await sizeIn(boxes.client, 'dport'), await sizeIn(boxes.server, 'sport')];
+      await a.host.ip('link set eth0 mtu 1500');
+      return found;
+    });
+    expect(sizes).toEqual(worlds.map(() => ['1248', '1248']));
+  });
+
+  test('a freed address is closed to an unknown owner, and held for a known one', async () => {
+    const results = await onBoth(async (world) => {
+      const { a, b, boxes } = world;
+      const first = await b.run({ number: 20 });
+      await warmUp(world, boxes.client, first, 'a', 'b');
+      await first.ip('link delete eth0');
+      const link = { address: `${first.address}/24`, gateway: b.agent.gateway, mtu: 1450 };
+      const unknown = await lab.container(`${b.host.name}x`, b.host, link);
+      using _unknown = await serve(unknown, 7000);
+      await b.host.ip('neighbour flush dev docker0');
+      (await Echo.open(unknown, boxes.client, boxes.client.address))[Symbol.dispose]();
+      const toUnknown = await attempt(boxes.client, unknown.address, 7000, BLOCKED_MS);
+      await unknown.ip('link delete eth0');
+
+      // A frozen agent confirms no release.
+      a.agent.program.kill('SIGSTOP');
+      await b.remove(first);
+      const next = await b.run({ number: 20 });
+      using _next = await serve(next, 7000);
+      await until('the address is held', async () =>
+        (await b.host.tryRun(['nft', 'list table inet tsflannel-policy'])).stdout.includes(next.address),
+      );
+      await warmUp(world, next, boxes.client, 'b');
+      await until(
+        'the address is bound',
+        async () => (await attempt(boxes.client, next.address, 7000, BLOCKED_MS)) !== 'no response',
+      );
+      const toHeld = await attempt(boxes.client, next.address, 7000);
+      a.agent.program.kill('SIGCONT');
+      await becomes('the address opens', () => attempt(boxes.client, next.address, 7000), 'echoes');
+      return [toUnknown, toHeld];
+    });
+    expect(results).toEqual(worlds.map(() => ['no response', 'ECONNREFUSED']));
+  });
+
+  test('a private bridge is closed, and a container on both networks is reachable', async () => {
+    const results = await onBoth(async (world) => {
+      const { b, boxes } = world;
+      const link = {
+        address: '172.18.0.2/16',
+        gateway: '172.18.0.1/16',
+        bridge: 'br-0123456789ab',
+        hasRuntimePort: true,
+      };
+      const alone = await lab.container(`${b.host.name}p`, b.host, link);
+      const Options = {};
+      const IPAM = { Config: [{ Subnet: '172.18.0.0/16', Gateway: '172.18.0.1' }] };
+      const network = {
+        Id: '0123456789ab'.padEnd(64, '0'),
+        Name: 'app_default',
+        Driver: 'bridge',
+        Scope: 'local',
+        IPAM,
+        Options,
+      };
+      b.engine.networks = [...b.engine.networks, network];
+      b.engine.emit({ Type: 'network', Action: 'create' });
+      for (const rule of [
+        '-t nat -A POSTROUTING -s 172.18.0.0/16 ! -o br-0123456789ab -j MASQUERADE',
+        '-A DOCKER-FORWARD -i br-0123456789ab -j ACCEPT',
+      ])
+        await b.host.run(['iptables-nft', ...rule.split(' ')]);
+
+      const mac = '02:00:00:00:18:03';
+      const both = await b.run({ number: 30, entry: { mac } });
+      await warmUp(world, boxes.client, both, 'a', 'b');
+      await b.host.ip(
+        `link add vethboth up master ${link.bridge} type veth peer name eth1 address ${mac} netns ${both.netns}`,
+      );
+      await both.configure([
+        'address add 172.18.0.3/16 dev eth1',
+        'link set eth1 up',
+        'route replace default via 172.18.0.1',
+      ]);
+      b.engine.containers = b.engine.containers.map((each) =>
+        each.address === both.address
+          ? { ...each, networks: ['bridge', network.Id], addresses: { [network.Id]: '172.18.0.3' } }
+          : each,
+      );
+      b.engine.emit({
+        Type: 'network',
+        Action: 'connect',
+        Actor: { ID: network.Id, Attributes: { container: both.name } },
+      });
+
+      using _client = await serve(boxes.client, 7001);
+      using _both = await serve(both, 7001);
+      await becomes(
+        'the container is reachable',
+        () => attempt(boxes.client, both.address, 7001, BLOCKED_MS),
+        'echoes',
+      );
+      await until('conntrack sees both directions', async () => {
+        using echo = await Echo.open(boxes.client, both, both.address);
+        return (await b.entries(echo.port)).some(
+          (entry) =>
+            entry.includes(` src=${boxes.client.address} dst=${both.address} `) &&
+            entry.includes('[ASSURED]'),
+        );
+      });
+      return await attempt(alone, boxes.client.address, 7001, BLOCKED_MS);
+    });
+    expect(results).toEqual(worlds.map(() => 'no response'));
+  });
+
+  test("one source port works directly and through a published port at the other host's gateway", async () => {
+    const results = await onBoth(async (world) => {
+      const { b, boxes } = world;
+      const Ports = [{ IP: '0.0.0.0', PrivatePort: 7002, PublicPort: 8002, Type: 'tcp' }];
+      const server = await b.run({ number: 40, entry: { Ports } });
+      await b.host.run([
+        'iptables-nft',
+        ...`-t nat -A DOCKER ! -i docker0 -p tcp --dport 8002 -j DNAT --to-destination ${server.address}:7002`.split(
+          ' ',
+        ),
+      ]);
+      using _ = await serve(server, 7002);
+      await warmUp(world, server, boxes.client, 'a', 'b');
+      const targets = [
+        [server.address, 7002],
+        [hostOf(toIp(server.address), 1), 8002],
+      ] as const;
+      return [
+        await sharePort(boxes.client, targets),
+        await sharePort(boxes.client, targets.toReversed()),
+      ].flat();
+    });
+    expect(results).toEqual(worlds.map(() => ['echoes', 'echoes', 'echoes', 'echoes']));
+  });
+
+  test('one source port works directly and through a service address', async () => {
+    const results = await onBoth(async (world) => {
+      const { a, b, boxes } = world;
+      const { namedClient: client, namedServer: server } = boxes;
+      using _ = await serve(server, 7003);
+      await warmUp(world, client, server, 'a', 'b');
+      const service = ipAdd(maskIp(toIp(server.address), 16), 2);
+      // The first connection is older than the service, so it begins on the shortcut.
+      const addService = async (): Promise<void> => {
+        await b.engine.runReplica('api', 'back', server.address);
+        await until('the service is balanced', async () =>
+          (await a.host.tryRun(['nft', 'list table ip tsflannel-services'])).stdout.includes(
+            `dnat to ${server.address}`,
+          ),
+        );
+      };
+      const targets = [
+        [server.address, 7003],
+        [service, 7003],
+      ] as const;
+      return [
+        await sharePort(client, targets, addService),
+        await sharePort(client, targets),
+        await sharePort(client, targets.toReversed()),
+      ].flat();
+    });
+    expect(results).toEqual(worlds.map(() => Array.from({ length: 6 }, () => 'echoes')));
+  });
+
+  test.each([
+    ['an egress limit keeps', ['--egress', 'internet'], true],
+    ['a policy cuts', ['--policy', 'enforce'], false],
+  ])('%s an open connection', async (_, settings, isKept) => {
+    await onBoth(async (world) => {
+      const { a, b } = world;
+      const network = settings[0]?.slice(2) ?? '';
+      await a.agent.json(['network', 'create', network]);
+      const project = (name: string) => ({
+        network,
+        entry: { Labels: { 'com.docker.compose.project': name } },
+      });
+      const [client, server] = [await a.run(project('one')), await b.run(project('two'))];
+      using echo = await openShortcut(world.shortcutHosts('a', 'b'), client, server);
+      await a.agent.json(['network', 'update', network, ...settings, '--yes']);
+      if (isKept) await becomes('the path', () => bypasses([a, b], echo), [false, false]);
+      else await until('the connection is cut', async () => !(await echo.echoes()) && !(await echo.echoes()));
+      using _server = await serve(server, 7004);
+      expect(await attempt(client, server.address, 7004, isKept ? undefined : BLOCKED_MS)).toBe(
+        isKept ? 'echoes' : 'no response',
+      );
+    });
+  });
+});

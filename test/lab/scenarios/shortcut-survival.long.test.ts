@@ -1,0 +1,232 @@
+/**
+ * Connections on the shortcut outlast whatever ends it. In each case the server speaks first afterwards, so that conntrack
+ * would take it for the client if the connection had no entry.
+ */
+import { once } from 'node:events';
+import type { Socket } from 'node:net';
+import { afterAll, describe, expect, test } from 'vitest';
+import { becomes, eventually, until } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { connectPair } from '../../support/lab/echo.ts';
+import { transfer } from '../../support/lab/fast-path.ts';
+import type { Container, L2 } from '../../support/lab/lab.ts';
+import { CONTAINER_FRAMES, dropOnSwitch } from '../../support/lab/packet-drops.ts';
+import { bypasses, openShortcut, routesBy, ShortcutHost } from '../../support/lab/shortcut.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { unpackReleasedBuild } from '../../support/releases/build.ts';
+
+/** What firewalld does in the hook `forward`, with a zone that trusts the containers, and a drop of pickups on top. */
+const STRICT_TABLE = `table inet strict { chain forward { type filter hook forward priority 10; policy drop;
+  ct state established,related accept; ct state invalid drop; meta l4proto tcp tcp flags != syn drop; ip saddr 10.0.0.0/8 accept; }; }`;
+const BAN = [
+  '*filter',
+  ':f2b-web - [0:0]',
+  '-I FORWARD -p tcp -j f2b-web',
+  '-A f2b-web -s 203.0.113.9 -j REJECT',
+  'COMMIT',
+  '',
+];
+
+type Pair = readonly [client: Container, server: Container];
+
+class Connection implements Disposable {
+  readonly pair: Pair;
+  readonly port: number;
+  readonly client: Socket;
+  readonly server: Socket;
+
+  constructor(pair: Pair, { port, client, server }: Awaited<ReturnType<typeof connectPair>>) {
+    this.pair = pair;
+    this.port = port;
+    this.client = client;
+    this.server = server;
+  }
+
+  async echoesTimes(count: number, bytes = 100): Promise<boolean> {
+    for (let done = 0; done < count; done++) {
+      await transfer(this.server, this.client, bytes);
+      await transfer(this.client, this.server, bytes);
+    }
+    return true;
+  }
+
+  [Symbol.dispose](): void {
+    for (const socket of [this.client, this.server]) socket.destroy();
+  }
+}
+
+describe('connections on the shortcut', () => {
+  let l2: L2;
+  let a: ShortcutHost;
+  let b: ShortcutHost;
+  let pairs: readonly [shared: Pair, named: Pair];
+  let connections: readonly Connection[] = [];
+  let clientPort = 20_000;
+
+  useLab(async (lab) => {
+    ({ l2, a, b } = await ShortcutHost.pair(lab, 's'));
+    await a.agent.json(['network', 'create', 'back']);
+    // The agent reads a container's sockets only if the text of its cgroup has its id. Every such text has a 0.
+    pairs = [
+      await Promise.all([a.run({ entry: { Id: '0' } }), b.run({ entry: { Id: '0' } })]),
+      await Promise.all([a.run({ network: 'back' }), b.run({ network: 'back' })]),
+    ];
+  });
+  afterAll(() => Promise.all([a, b].map((host) => host[Symbol.asyncDispose]())));
+
+  /** Replaces the connections with one on each network, which takes the shortcut on both hosts. */
+  async function connect(): Promise<void> {
+    for (const connection of connections) connection[Symbol.dispose]();
+    connections = [];
+    for (const pair of pairs) {
+      const opened = await eventually('a connection takes the shortcut', async () => {
+        const connection = new Connection(pair, await connectPair(...pair, pair[1].address, clientPort++));
+        if ((await bypasses([a, b], connection)).every(Boolean)) return connection;
+        connection[Symbol.dispose]();
+        return undefined;
+      });
+      // More than a TCP window, which conntrack would not accept after an entry from the handshake.
+      await opened.echoesTimes(1, 8 << 20);
+      connections = [...connections, opened];
+    }
+  }
+  const carryData = async (): Promise<void> => {
+    for (const connection of connections) await connection.echoesTimes(3, 100_000);
+  };
+  async function haveEntries(host: ShortcutHost, chosen = connections): Promise<void> {
+    for (const { pair, port } of chosen)
+      await becomes(`the entry on ${host.host.name}`, () => host.entries(port), [
+        expect.stringMatching(
+          ` ESTABLISHED src=${pair[0].address} dst=${pair[1].address} sport=\\d+ dport=${port} `,
+        ),
+      ]);
+  }
+  async function strict(...hosts: readonly ShortcutHost[]): Promise<AsyncDisposable> {
+    for (const { host } of hosts) await host.run(['nft', STRICT_TABLE]);
+    const remove = async (): Promise<void> => {
+      for (const { host } of hosts) await host.run(['nft', 'delete table inet strict']);
+    };
+    return { [Symbol.asyncDispose]: remove };
+  }
+  const leavesShortcut = (host: ShortcutHost): Promise<void> =>
+    until('the connections take the ordinary path', async () => {
+      for (const connection of connections) if ((await bypasses([host], connection))[0]) return false;
+      return true;
+    });
+
+  test('outlast kill -9 of both agents', async () => {
+    await connect();
+    await Promise.all([a.agent.kill(), b.agent.kill()]);
+    await carryData();
+    await leavesShortcut(a);
+    await Promise.all([a.agent.agent(), b.agent.agent()]);
+    await carryData();
+  });
+
+  test('get entries from the next agent if they were idle since kill -9', async () => {
+    await connect();
+    // A delayed acknowledgement would give the connection an entry.
+    await until('all data is acknowledged', async () => {
+      const texts = await Promise.all(
+        pairs[0].map((end) => end.run(['ss', '-tinH', 'state', 'established'])),
+      );
+      return !texts.join().includes('unacked');
+    });
+    await b.agent.kill();
+    expect(await b.entries(connections[0]?.port ?? 0)).toEqual([]);
+    await b.agent.agent();
+    await haveEntries(b, connections.slice(0, 1));
+    await using _ = await strict(b);
+    await connections[0]?.echoesTimes(3);
+  });
+
+  test("outlast a frozen agent, and then get entries in the client's direction", async () => {
+    await connect();
+    b.agent.program.kill('SIGSTOP');
+    await leavesShortcut(b);
+    await carryData();
+    b.agent.program.kill('SIGCONT');
+    await haveEntries(b);
+    using _ = await openShortcut([a, b], ...pairs[0]);
+    for (const connection of connections) expect(await bypasses([b], connection)).toEqual([false]);
+  });
+
+  test.each(['idle', 'busy'])('outlast the start of a strict firewall while %s', async (kind) => {
+    await connect();
+    const busy =
+      kind === 'busy' ? Promise.all(connections.map((each) => each.echoesTimes(300, 50_000))) : null;
+    await using _ = await strict(a, b);
+    await Promise.all([haveEntries(a), haveEntries(b), busy]);
+    await carryData();
+    for (const { client, server, port } of connections) {
+      client.end();
+      await Promise.all([once(client, 'close'), once(server, 'close')]);
+      await becomes('the entry', () => b.entries(port), [expect.stringContaining(' TIME_WAIT ')]);
+    }
+  });
+
+  test('outlast a ban by fail2ban of another address', async () => {
+    await connect();
+    await b.host.run(['iptables-nft-restore', '--noflush'], { input: BAN.join('\n') });
+    await carryData();
+    await leavesShortcut(b);
+    await haveEntries(b);
+    await b.host.run(['iptables-nft', '-D', 'FORWARD', '-p', 'tcp', '-j', 'f2b-web']);
+  });
+
+  test("outlast a container's start on Docker 28, which adds a drop to raw", async () => {
+    await connect();
+    await b.host.run([
+      'iptables-nft',
+      ...'-t raw -A PREROUTING -d 10.5.2.9/32 ! -i docker0 -j DROP'.split(' '),
+    ]);
+    const started = await b.run({ number: 9 });
+    using _ = await openShortcut([a, b], started, pairs[0][0]);
+    await carryData();
+  });
+
+  test('outlast a change to VXLAN and back', async () => {
+    await connect();
+    const takes = async (device: 'eth0' | 'flannel.1'): Promise<void> => {
+      for (const [client, server] of pairs)
+        await Promise.all([routesBy(a, server.address, device), routesBy(b, client.address, device)]);
+      await carryData();
+    };
+    const heal = await dropOnSwitch(l2, CONTAINER_FRAMES);
+    await takes('flannel.1');
+    await heal();
+    await takes('eth0');
+  });
+
+  test('outlast a rollback to 2.0.0 and the upgrade, under a strict firewall', async () => {
+    await using released = await unpackReleasedBuild('2.0.0');
+    await connect();
+    const current = b.agent;
+    await current.stop();
+    await using _ = await strict(b);
+    b.agent = new Agent(b.host, released.executable, { DOCKER_HOST: `unix://${b.engine.socket}` });
+    await b.agent.agent();
+    await carryData();
+    await b.agent.stop();
+    b.agent = current;
+    await current.agent();
+    await carryData();
+  });
+
+  test('outlast a flush of the ruleset', async () => {
+    await connect();
+    for (const { host } of [a, b]) await host.run(['nft', 'flush ruleset']);
+    await carryData();
+    for (const pair of pairs) (await openShortcut([a, b], ...pair))[Symbol.dispose]();
+    await carryData();
+  });
+
+  test('stop when a route bans their address, as without the shortcut', async () => {
+    const [client] = pairs[0];
+    using echo = await openShortcut([a, b], ...pairs[0]);
+    await b.host.ip(`route add blackhole ${client.address}`);
+    await until('the connection is cut', async () => !(await echo.echoes()) && !(await echo.echoes()));
+    await b.host.ip(`route delete blackhole ${client.address}`);
+    expect(await echo.echoesTimes(1)).toBe(true);
+  });
+});
