@@ -85,9 +85,10 @@ export function parseTables(saved: string): ReadonlyMap<string, ChainTable> {
 export function parseChains(listing: string): ChainTable {
   const chains = new Map<string, { policy: string; rules: string[] }>();
   for (const line of listing.split('\n')) {
-    const nameEnd = line.startsWith('-A ') ? line.indexOf(' ', 3) : -1;
-    if (nameEnd > 0) {
-      chains.get(line.slice(3, nameEnd))?.rules.push(line);
+    if (line.startsWith('-A ')) {
+      // A rule that only counts packets ends with the name of its chain.
+      const nameEnd = line.indexOf(' ', 3);
+      chains.get(line.slice(3, nameEnd < 0 ? undefined : nameEnd))?.rules.push(line);
       continue;
     }
     const [, chain, policy = '-'] = /^(?::|-[PN] )(\S+)(?: (\S+))?/.exec(line) ?? [];
