@@ -1,7 +1,7 @@
 /**
  * Finds out whether any foreign rule or program would see the packets that the shortcut carries. It has no timer: the
  * caller asks before each renewal of the lease. What the kernel reports by events is read again only after one, and the
- * rest each time.
+ * rest is polled.
  */
 import { existsSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
@@ -9,7 +9,6 @@ import { TsflannelError } from '../../../lib/errors.ts';
 import { KUBE_PROXY_TABLE } from '../../../linux/firewall/kube-proxy.ts';
 import type { NftTables } from '../../../linux/firewall/nft/nft-tables.ts';
 import type { RulesReader } from '../../../linux/firewall/read/rules-reader.ts';
-import type { Ruleset } from '../../../linux/firewall/read/ruleset.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
 import { isLargeNat } from '../../../linux/firewall/table-index.ts';
 import { KernelError } from '../../../linux/kernel.ts';
@@ -27,11 +26,14 @@ import { ruleObjection } from './firewall-rules.ts';
 import { captureObjection, FILTER_QDISCS, factObjection, type Hop, hopsOf } from './host-facts.ts';
 import { firstObjection, type Objection, type ProofScope } from './scope.ts';
 
+/** How often captures, tcx programs and `TCP_LOOSE` are checked. With a lease, they end the shortcut within a second. */
+const POLL_MS = 400;
 const EVENT_GROUPS = [RTNLGRP.link, RTNLGRP.ipv4Rule, RTNLGRP_TC, RTNLGRP_IPV4_NETCONF];
 /** Without this setting, conntrack would not pick up the connections of an agent that was killed. */
 const TCP_LOOSE = 'net/netfilter/nf_conntrack_tcp_loose';
 /** The modules with the tables of ebtables-legacy. Asking the kernel for such a table would load its module. */
-const EBTABLES_MODULES = ['ebtable_filter', 'ebtable_nat', 'ebtable_broute'];
+const EBTABLES_MODULES = ['filter', 'nat', 'broute'].map((table) => `/sys/module/ebtable_${table}`);
+const NOT_IN_PLACE = "tsflannel's firewall rules are not all in place";
 
 export interface ProofResources {
   readonly system: { readonly sysctls: Sysctls };
@@ -54,9 +56,10 @@ export class Proof implements Disposable {
   readonly #netlink: NetlinkHandle;
   /** The sockets in which events wait until the next call, without waking this process. */
   readonly #events: readonly (NetlinkSocket | null)[];
-  #host: { readonly scope: ProofScope; readonly reading: Promise<HostReading> } | null = null;
-  #rules: { readonly scope: ProofScope; readonly ruleset: Ruleset; readonly objection: Objection } | null =
+  #host: { readonly scope: ProofScope; readonly reading: Promise<HostReading>; pollAtMs: number } | null =
     null;
+  /** The last generation of nftables whose rules were harmless. */
+  #provenRules: { readonly scope: ProofScope; readonly generation: number } | null = null;
 
   /** Throws a NetlinkError. */
   constructor(resources: ProofResources) {
@@ -72,8 +75,8 @@ export class Proof implements Disposable {
   }
 
   /**
-   * Why the shortcut must not carry these packets. Null covers everything that was in the kernel when the call began, and
-   * says nothing of later changes. A failure to read the host is an objection too.
+   * Why the shortcut must not carry these packets. Null covers everything that was in the kernel when the call began,
+   * except for what `POLL_MS` delays while no interface changes. A failure to read the host is an objection too.
    */
   async objection(scope: ProofScope): Promise<Objection> {
     try {
@@ -92,16 +95,20 @@ export class Proof implements Disposable {
   async #hostObjection(scope: ProofScope): Promise<Objection> {
     for (const socket of this.#events) if (socket?.takeEvents(() => true)) this.#host = null;
     if (this.#host === null || !isDeepStrictEqual(scope, this.#host.scope))
-      this.#host = { scope, reading: this.#readHost(scope) };
-    const { hops, objection } = await this.#host.reading;
-    return (
-      objection ??
+      this.#host = { scope, reading: this.#readHost(scope), pollAtMs: 0 };
+    const host = this.#host;
+    const { hops, objection } = await host.reading;
+    const nowMs = performance.now();
+    if (objection !== null || nowMs < host.pollAtMs) return objection;
+
+    const polled =
       captureObjection(readPacketSockets(), hops) ??
       firstObjection(hops, ({ link: { index, name }, sides }) =>
         sides.some((side) => hasForeignPrograms(index, side)) ? `${name} has a foreign tcx program` : null,
       ) ??
-      (await this.#unlessOn(TCP_LOOSE))
-    );
+      (await this.#unlessOn(TCP_LOOSE));
+    if (polled === null) host.pollAtMs = nowMs + POLL_MS;
+    return polled;
   }
 
   async #readHost(scope: ProofScope): Promise<HostReading> {
@@ -122,30 +129,27 @@ export class Proof implements Disposable {
   }
 
   async #unlessOn(sysctl: string): Promise<Objection> {
-    return Number(await this.#resources.system.sysctls.read(sysctl)) > 0 ? null : `${sysctlName(sysctl)} is off`;
+    return Number(await this.#resources.system.sysctls.read(sysctl)) > 0
+      ? null
+      : `${sysctlName(sysctl)} is off`;
   }
 
   async #firewallObjection(scope: ProofScope): Promise<Objection> {
     const { firewall, ruleChanges, rulesReader, tables, urgentTables } = this.#resources;
-    const unwatched = unwatchedRules(ruleChanges);
-    if (unwatched !== null) return unwatched;
+    if (firewall.protection.failures.length > 0) return NOT_IN_PLACE;
+    const [legacy] = ruleChanges.legacyTables(4);
+    if (legacy !== undefined) return `iptables-legacy has the table ${legacy.name}`;
+    if (EBTABLES_MODULES.some((path) => existsSync(path))) return 'ebtables-legacy is loaded';
 
-    const ruleset = await rulesReader.read(4);
-    if (this.#rules?.ruleset !== ruleset || !isDeepStrictEqual(scope, this.#rules.scope))
-      this.#rules = { scope, ruleset, objection: ruleObjection(ruleset, scope) };
-    if (this.#rules.objection !== null) return this.#rules.objection;
-
-    const isIntact =
-      firewall.protection.failures.length === 0 && (await tables.areIntact()) && (await urgentTables.areIntact());
-    return isIntact ? null : "tsflannel's firewall rules are not all in place";
+    const checked = { scope, generation: ruleChanges.generation() };
+    if (isDeepStrictEqual(checked, this.#provenRules)) return null;
+    // A `Ruleset` may lack the chains of these tables, or their latest changes.
+    const large = ruleChanges.tables().find((table) => table.name === KUBE_PROXY_TABLE || isLargeNat(table));
+    if (large !== undefined) return `the nftables table ${large.name} is too large to check`;
+    const objection = ruleObjection(await rulesReader.read(4), scope);
+    if (objection !== null) return objection;
+    if (!(await tables.areIntact()) || !(await urgentTables.areIntact())) return NOT_IN_PLACE;
+    this.#provenRules = checked;
+    return null;
   }
-}
-
-/** Objects to the tables that a `Ruleset` may lack, or whose changes the watch may miss. */
-function unwatchedRules(watch: RuleChanges): Objection {
-  const [legacy] = watch.legacyTables(4);
-  if (legacy !== undefined) return `iptables-legacy has the table ${legacy.name}`;
-  if (EBTABLES_MODULES.some((name) => existsSync(`/sys/module/${name}`))) return 'ebtables-legacy is loaded';
-  const large = watch.tables().find((table) => table.name === KUBE_PROXY_TABLE || isLargeNat(table));
-  return large ? `the nftables table ${large.name} is too large to check` : null;
 }
