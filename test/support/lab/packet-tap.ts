@@ -17,21 +17,22 @@ export class PacketTap {
   readonly #fd: number;
   readonly #index: number;
 
-  constructor({ netns }: Namespace, iface: string) {
+  /** The socket receives from all interfaces, unless it is bound as tcpdump's is. */
+  constructor({ netns }: Namespace, iface: string, { isBound } = { isBound: false }) {
     [this.#fd, this.#index] = inNamespace(netns, () => [
       libc.socket(AF_PACKET, SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC, ALL_PROTOCOLS),
       libc.interfaceIndex(iface),
     ]);
     if (this.#fd < 0 || this.#index === 0)
       throw new Error(`cannot open a packet socket on ${iface} of ${netns}`);
+    if (!isBound) return;
+    const address = this.#addressOf(0);
+    if (libc.bind(this.#fd, address, address.length) < 0)
+      throw new Error(`cannot bind to ${iface} of ${netns}`);
   }
 
   send(packet: Buffer, toMac: Buffer): void {
-    // struct sockaddr_ll
-    const address = Buffer.alloc(20);
-    address.writeUInt16LE(AF_PACKET, 0);
-    address.writeUInt16BE(etherType(packet), 2);
-    address.writeUInt32LE(this.#index, 4);
+    const address = this.#addressOf(etherType(packet));
     address.set([toMac.length, ...toMac], 11);
     if (libc.sendto(this.#fd, packet, packet.length, 0, address, address.length) < 0)
       throw new Error(`sending ${packet.length} bytes failed with errno ${libc.errno()}`);
@@ -53,5 +54,14 @@ export class PacketTap {
 
   close(): void {
     libc.close(this.#fd);
+  }
+
+  /** A struct sockaddr_ll for the interface. */
+  #addressOf(protocol: number): Buffer {
+    const address = Buffer.alloc(20);
+    address.writeUInt16LE(AF_PACKET, 0);
+    address.writeUInt16BE(protocol, 2);
+    address.writeUInt32LE(this.#index, 4);
+    return address;
   }
 }

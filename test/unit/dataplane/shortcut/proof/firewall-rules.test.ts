@@ -1,0 +1,82 @@
+/** The shapes of rules that test/lab/firewall/shortcut-proof.test.ts does not produce. */
+import { readFileSync } from 'node:fs';
+import { expect, test } from 'vitest';
+import { ruleObjection } from '../../../../../src/dataplane/shortcut/proof/firewall-rules.ts';
+import { toCidr } from '../../../../../src/lib/net/cidr.ts';
+import { parseTables } from '../../../../../src/linux/firewall/iptables/iptables-text.ts';
+import { parseNftRuleset } from '../../../../../src/linux/firewall/nft/nft-chains.ts';
+import type { Ruleset } from '../../../../../src/linux/firewall/read/ruleset.ts';
+
+const SCOPE = {
+  uplinks: ['eth0', 'flannel.1'],
+  networks: [{ bridge: 'docker0', range: toCidr('10.5.0.0/16'), local: toCidr('10.5.1.0/24') }],
+};
+
+function objectionTo(ruleset: Partial<Ruleset>): string | null {
+  return ruleObjection({ iptables: [], nftables: [], ...ruleset }, SCOPE);
+}
+
+/** The objection to these rules in a table of iptables. Its built-in chains accept. */
+function inTable(table: string, ...rules: readonly string[]): string | null {
+  const chains = [...new Set(rules.map((rule) => `:${rule.split(' ')[1]} ACCEPT`))];
+  return objectionTo({ iptables: [parseTables([`*${table}`, ...chains, ...rules].join('\n'))] });
+}
+
+test.each([
+  '-A POSTROUTING -s 172.18.0.0/16 ! -o br-0123456789ab -j MASQUERADE',
+  '-A POSTROUTING -s 10.5.1.0/24 ! -o docker0 -j MASQUERADE',
+  '-A POSTROUTING -s 10.5.1.2/32 -d 10.5.1.2/32 -p tcp -m tcp --dport 80 -j MASQUERADE',
+  '-A POSTROUTING -o docker0 -m addrtype --src-type LOCAL -j MASQUERADE',
+  '-A PREROUTING -m addrtype --dst-type LOCAL -j DOCKER',
+])("Docker's rule %s is harmless", (rule) => {
+  expect(inTable('nat', rule)).toBeNull();
+});
+
+test.each([
+  '-A POSTROUTING -s 10.5.1.0/24 ! -o eth1 -j MASQUERADE',
+  '-A POSTROUTING -o flannel.1 -j MASQUERADE',
+  '-A PREROUTING -m comment --comment "kubernetes service portals" -j KUBE-SERVICES',
+  '-A PREROUTING -m recent --set -m addrtype --dst-type LOCAL -j DOCKER',
+  '-A PREROUTING -j DOCKER-USER',
+])('the rule %s is named in an objection', (rule) => {
+  expect(inTable('nat', rule)).toBe(`the rule "iptables -t nat ${rule}" may see container traffic`);
+});
+
+test("a rule after tsflannel's accepts is harmless only if they cover every packet", () => {
+  const accepts = ['10.5.1.0/25', '10.5.1.128/25'].flatMap((half) => [
+    `-A TSFLANNEL-FORWARD -s ${half} -d 10.5.0.0/16 -j ACCEPT`,
+    `-A TSFLANNEL-FORWARD -s 10.5.0.0/16 -d ${half} -j ACCEPT`,
+  ]);
+  const others = ['-A FORWARD -j DOCKER-USER', '-A DOCKER-USER -j TSFLANNEL-FORWARD', '-A FORWARD -j LOG'];
+  expect(inTable('filter', ...accepts, ...others)).toBeNull();
+  for (const at of accepts.keys())
+    expect(inTable('filter', ...accepts.toSpliced(at, 1), ...others)).toMatch(/-j LOG/);
+  expect(
+    inTable('filter', ...accepts, ...others.with(0, '-A FORWARD -s 10.5.1.2/32 -j DOCKER-USER')),
+  ).toMatch(/-j LOG/);
+});
+
+test('rules that were not read are an objection', () => {
+  expect(objectionTo({ unreadable: 'nft crashes on the table inet geo' })).toBe(
+    'nft crashes on the table inet geo',
+  );
+  expect(objectionTo({ skippedTables: ['ip kube-proxy'] })).toMatch(/ip kube-proxy is too large/);
+});
+
+test('a chain of iptables that only nft can list counts as a native one', () => {
+  const nftables = parseNftRuleset(`table ip nat {
+    chain PREROUTING {
+      type nat hook prerouting priority dstnat; policy accept;
+      ip daddr @servers dnat to 10.5.1.9
+    }
+  }`);
+  expect(objectionTo({ nftables, nativeTables: ['nat'] })).toMatch(/PREROUTING of the nftables table ip nat/);
+});
+
+test.each(['firewalld-docker-28.nft', 'libvirt.nft'])('the listing %s is an objection', (name) => {
+  const listing = readFileSync(
+    new URL(`../../firewall/inspection/listings/${name}`, import.meta.url),
+    'utf8',
+  );
+  expect(objectionTo({ nftables: parseNftRuleset(listing) })).toMatch(/may see container traffic/);
+});
