@@ -209,6 +209,11 @@ export const METRICS = {
     'Packets between containers of this and other hosts while the fast path is on, by path: fast or ordinary.',
     'path',
   ),
+  shortcutRunning: gauge('tsflannel_shortcut_running', '1 while TCP between hosts can take the shortcut.'),
+  shortcutConnections: gauge(
+    'tsflannel_shortcut_connections',
+    'Open connections on the shortcut, which have no conntrack entry.',
+  ),
   questions: counter(
     'tsflannel_dns_questions_total',
     'DNS queries that reached the agent, by outcome: answered locally, or forwarded to the original resolver.',

@@ -73,6 +73,7 @@ export interface MetricInputs {
   readonly repairs: ReadonlyMap<string, number>;
   readonly firewall: Summary & { readonly repairs: number };
   readonly conntrack: ConntrackUsage | null;
+  readonly shortcutConnections?: number | undefined;
   readonly questions: { readonly answered: number; readonly passedOn: number };
   readonly process: ProcessMetrics;
 }
@@ -181,6 +182,8 @@ function readingsOf(inputs: MetricInputs): Readonly<Record<MetricKey, Reading>> 
     fastPathPackets:
       agent.fastPath &&
       Object.entries({ fast: agent.fastPath.fastPackets, ordinary: agent.fastPath.ordinaryPackets }),
+    shortcutRunning: agent.shortcut?.running,
+    shortcutConnections: inputs.shortcutConnections,
     questions: Object.entries({ answered: questions.answered, 'passed-on': questions.passedOn }),
 
     cpu: process.cpuSeconds,

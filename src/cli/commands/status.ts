@@ -151,7 +151,7 @@ function overview(status: Status, paint: Paint): string {
   const { health, cluster, node, raft, lease, routes, version, encryption, relayedBytes, iptablesLacks } =
     status;
   const { desired, installed, repaired, foreign } = routes;
-  const { kubernetes } = status;
+  const { kubernetes, shortcut } = status;
   const expiry = kubernetes ? '' : `, expires ${fromNow(lease?.expiresAt ?? null)}`;
   const ephemeral = ephemeralCounts(status.peers);
   return pairs([
@@ -172,6 +172,9 @@ function overview(status: Status, paint: Paint): string {
     ...(encryption ? [['traffic', ENCRYPTION_TEXTS[encryption]] as const] : []),
     ...(relayedBytes ? [['relay', `${byteSize(relayedBytes)} forwarded between other hosts`] as const] : []),
     ...(status.fastPath ? [['fast path', fastPathText(status.fastPath)] as const] : []),
+    ...(shortcut
+      ? [['tcp', `shortcut ${shortcut.running ? 'on' : `off: ${shortcut.reason}`}`] as const]
+      : []),
     ...(iptablesLacks ? [['firewall', `nftables; ${whyWithoutIptables(iptablesLacks)}`] as const] : []),
   ]);
 }

@@ -101,6 +101,7 @@ export class PeerPaths implements AsyncDisposable {
   readonly #lookup: RouteLookup;
   readonly #prober: Prober;
   readonly #activity = new Activity();
+  #bypass: { readonly carried: () => ReadonlyMap<Cidr, bigint>; readonly activity: Activity } | null = null;
   /**
    * Reads the packet counters. It runs only while subnets are counted, so that it never wakes a small cluster's agent.
    */
@@ -223,6 +224,11 @@ export class PeerPaths implements AsyncDisposable {
   /** The subnets whose packets are to be counted. None in a small cluster, where all peers are probed alike. */
   get counted(): readonly Cidr[] {
     return this.#counted;
+  }
+
+  /** Also counts a peer as busy when its number in `carried` grows. It is for packets that the firewall does not see. */
+  alsoCount(carried: () => ReadonlyMap<Cidr, bigint>): void {
+    this.#bypass = { carried, activity: new Activity() };
   }
 
   /** What the probes through WireGuard say of the peer that holds these subnets. */
@@ -351,9 +357,10 @@ export class PeerPaths implements AsyncDisposable {
 
   #readActivity(): void {
     const isCounting = this.#counted.length > 0;
-    this.#prober.setBusy(
-      isCounting ? this.#activity.update(this.#options.carried(), performance.now()) : null,
-    );
+    const nowMs = performance.now();
+    const busy = isCounting ? this.#activity.update(this.#options.carried(), nowMs) : null;
+    const alsoBusy = busy && this.#bypass?.activity.update(this.#bypass.carried(), nowMs);
+    this.#prober.setBusy(alsoBusy ? busy.union(alsoBusy) : busy);
     if (isCounting) this.#counting.wake(untilTick(ACTIVITY_MS));
   }
 

@@ -1,17 +1,20 @@
 /**
- * Aggregates the conntrack entries of one host into flows, in bounded memory. It keeps what concerns a container, and the
+ * Aggregates the conntrack entries and shortcut connections of one host into flows, in bounded memory. It keeps what concerns a container, and the
  * host's own connections to other hosts, which may end at a published port. Pure.
  */
 
 import { FAILURE_SECONDS, type Outcome, type Protocol } from '../../api/applications.ts';
 import { type Flow, type LocalKind, youngest } from '../../api/flow.ts';
 import type { Drop } from '../../dataplane/firewall/drivers/read-drops.ts';
+import type { ShortcutConnection } from '../../dataplane/shortcut/report.ts';
 import { type Cidr, cidrFamily, cidrLast } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import {
   type ConntrackEntry,
   CT_STATUS,
+  IP_PROTOCOL,
   PROTOCOL_NAMES,
+  reversed,
   TCP_STATE,
 } from '../../linux/netlink/conntrack/conntrack.ts';
 import { isProbePort } from '../../linux/probes/probe-ports.ts';
@@ -105,6 +108,19 @@ export class FlowTable {
   /** Records a deleted, unanswered conntrack entry as a refused connection, if an RST ended it. */
   addDeleted(entry: ConntrackEntry): void {
     if (entry.tcpState === TCP_STATE.close) this.#addTracked(entry, 'tcp', 'refused', 0);
+  }
+
+  /** Adds a connection of the shortcut, as the entry that conntrack would have for it. */
+  addShortcut({ client, clientPort, server, serverPort, state, idleSeconds }: ShortcutConnection): void {
+    const protocol = IP_PROTOCOL.tcp;
+    const original = { protocol, src: client, dst: server, srcPort: clientPort, dstPort: serverPort };
+    const entry = { original, reply: reversed(original), status: 0, timeout: null, tcpState: null };
+    if (state === 'open' || state === 'closed') {
+      const kind = state === 'open' ? 'established' : 'timeWait';
+      const timeout = this.#host.tcpTimeouts[kind] - 1 - idleSeconds;
+      this.#addTracked({ ...entry, timeout, tcpState: TCP_STATE[kind] }, 'tcp', 'established', null);
+    } else if (idleSeconds < FAILURE_SECONDS && (state === 'refused' || idleSeconds > 0))
+      this.#addTracked(entry, 'tcp', state === 'refused' ? state : 'no-reply', idleSeconds);
   }
 
   addDrop(

@@ -66,6 +66,7 @@ export interface AgentState
     | 'encryption'
     | 'relayedBytes'
     | 'fastPath'
+    | 'shortcut'
     | 'iptablesLacks'
     | 'kubernetes'
   > {

@@ -42,6 +42,7 @@ export function buildStatus(agent: AgentState): Status {
     encryption: agent.encryption ?? null,
     ...(agent.relayedBytes !== undefined && { relayedBytes: agent.relayedBytes }),
     ...(agent.fastPath && { fastPath: agent.fastPath }),
+    ...(agent.shortcut && { shortcut: agent.shortcut }),
     ...(agent.iptablesLacks && { iptablesLacks: agent.iptablesLacks }),
     peers: agent.peers.map(peerStatus),
   };

@@ -57,6 +57,14 @@ host-b  10.0.0.12  10.5.23.0/24  direct  0.31 ms  0 %   1500
     expect(await text('paths')).toContain('host-b is behind NAT; the tunnel is relayed by vps');
   });
 
+  test.each([
+    [{ running: true, reason: null }, 'tcp      shortcut on\n'],
+    [{ running: false, reason: 'eth0 has tc filters' }, 'tcp      shortcut off: eth0 has tc filters\n'],
+  ])('shows the shortcut as %o, which is healthy', async (shortcut, row) => {
+    await agent(withFacts({ shortcut }));
+    expect(await run('status')).toMatchObject({ code: 0, stdout: expect.stringContaining(row) });
+  });
+
   test('does not mention relaying on a host that has relayed nothing', async () => {
     await agent(withFacts({ relayedBytes: 0 }));
     expect(await text('status')).not.toContain('forwarded between other hosts');

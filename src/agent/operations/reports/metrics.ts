@@ -32,7 +32,14 @@ import { currentState } from './status.ts';
 
 type MemberInputs = Pick<
   MetricInputs,
-  'raft' | 'cluster' | 'backupAgeSeconds' | 'dockerHasSubnet' | 'disk' | 'certificate' | 'questions'
+  | 'raft'
+  | 'cluster'
+  | 'backupAgeSeconds'
+  | 'dockerHasSubnet'
+  | 'disk'
+  | 'certificate'
+  | 'questions'
+  | 'shortcutConnections'
 >;
 
 const NO_MEMBER: MemberInputs = {
@@ -58,6 +65,9 @@ export async function scrape(agent: RunningAgent): Promise<string> {
     disk,
     certificate: replica && certificateMetrics(replica.credentials.shown.nodeCert),
     questions: agent.extras.names?.questions ?? NO_MEMBER.questions,
+    shortcutConnections: agent.extras.read('shortcut', (shortcut) =>
+      Iterator.from(shortcut.connections()).reduce((sum, { state }) => sum + Number(state === 'open'), 0),
+    ),
   });
 }
 

@@ -87,6 +87,7 @@ async function stateWith(agent: RunningAgent, stalls: readonly Problem[]): Promi
 export function agentState(agent: RunningAgent): AgentState {
   const { replica, membership } = agent.cluster;
   const ports = agent.extras.read('forwarder', ({ statuses }) => statuses) ?? [];
+  const shortcut = agent.extras.read('shortcut', (extra) => extra.status());
   const network = networkState(agent.network, peerStates(agent));
   return {
     ...network,
@@ -96,6 +97,7 @@ export function agentState(agent: RunningAgent): AgentState {
     lease: leaseStatus(agent),
     ...(agent.network.dataPlane.snapshot?.networks && { networks: networkStatuses(agent) }),
     ...(ports.length > 0 && { ports }),
+    ...(shortcut && { shortcut: { running: shortcut.reason === null, reason: shortcut.reason } }),
     problems: [
       ...agentProblems(agent),
       ...(agent.healthPort?.problems ?? []),

@@ -49,6 +49,7 @@ const facts: MetricInputs = {
   repairs: new Map([['route-add', 2]]),
   firewall: { count: 3, seconds: 0.1, repairs: 1 },
   conntrack: { entries: 12, limit: 65_536 },
+  shortcutConnections: 4,
   questions: { answered: 5, passedOn: 7 },
   process: {
     nodeVersion: 'v20.20.0',
@@ -80,8 +81,9 @@ describe('/metrics', () => {
     const peers = [...degraded.peers, { ...relayedPeer, id: 'd'.repeat(32), drained: true, gone: true }];
     const ports = [{ port: '80/tcp', state: 'served', reason: '', fix: '', targets: [] }] as const;
     const fastPath = { fastPackets: 9, ordinaryPackets: 1, interfaces: [], skipped: [] };
+    const shortcut = { running: true, reason: null };
     const found = readExposition(
-      metricsText({ ...facts, agent: { ...healthy, peers, relayedBytes: 0, fastPath, ports } }),
+      metricsText({ ...facts, agent: { ...healthy, peers, relayedBytes: 0, fastPath, shortcut, ports } }),
     );
     expect([...found.keys()].sort()).toEqual(definitions.map(({ name }) => name).sort());
     for (const { name, kind, help, labels } of definitions) {

@@ -78,6 +78,26 @@ describe('the flows of a host', () => {
     expect(tableOf(1, entries).flows.map(({ ageSeconds }) => ageSeconds)).toEqual([1, 59]);
   });
 
+  test('a connection on the shortcut gives the same flow and replies as its conntrack entry', () => {
+    const ends = { client: toIp('10.5.1.2'), clientPort: 40_000, server: toIp('10.5.2.2') };
+    const table = tableOf(1, []);
+    table.addShortcut({ ...ends, serverPort: 1, state: 'open', idleSeconds: 7 });
+    table.addShortcut({ ...ends, serverPort: 2, state: 'closed', idleSeconds: 9 });
+    for (const idleSeconds of [0, 1, 59, 60])
+      table.addShortcut({ ...ends, serverPort: 100 + idleSeconds, state: 'syn-sent', idleSeconds });
+    for (const idleSeconds of [0, 60])
+      table.addShortcut({ ...ends, serverPort: 3, state: 'refused', idleSeconds });
+
+    const tracked = tableOf(1, [
+      entry(ends.client, ends.server, 1, { timeout: 432_000 - 8 }),
+      entry(ends.client, ends.server, 2, { tcpState: TCP_STATE.timeWait, timeout: 110 }),
+      ...[0, 1, 59, 60].map((age) => entry(ends.client, ends.server, 100 + age, syn(119 - age))),
+    ]);
+    tracked.addDeleted(entry(ends.client, ends.server, 3, { status: 0, tcpState: TCP_STATE.close }));
+    expect(tracked.flows.map(({ port }) => port)).toEqual([101, 159, 3, 1, 2]);
+    expect([table.flows, table.replies]).toEqual([tracked.flows, tracked.replies]);
+  });
+
   test('a datagram without a reply is no failure where others got one', () => {
     const udp = (port: number, status: number): ConntrackEntry =>
       entry('10.5.1.2', '10.5.2.2', port, { status, timeout: 29 }, IP_PROTOCOL.udp);
