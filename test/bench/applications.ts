@@ -124,7 +124,7 @@ async function buildSubjects(
   const subjects = await Promise.all([
     hosts.manual().then((setup) => ({ ...setup, name: 'manual', agents: [], hasFastPath: false })),
     hosts.flannel().then((setup) => ({ ...setup, name: 'flannel', agents: [], hasFastPath: false })),
-    cluster('ordinary', {}),
+    cluster('ordinary', { shortcut: false }),
     cluster('fast-path', { fastPath: true }),
     against === undefined ? [] : cluster('ordinary, other build', { executable: against }),
     against === undefined ? [] : cluster('fast-path, other build', { executable: against, fastPath: true }),

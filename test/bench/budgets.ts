@@ -4,7 +4,7 @@ import type { ApplicationRow, WorkloadName } from './applications.ts';
 import type { DataPlaneFigures, Part } from './dataplane.ts';
 import type { MoveRow } from './moves.ts';
 import type { Comparison } from './other-build.ts';
-import { LARGE_ROW, ORDINARY_ROW, OTHER_BUILD, ownContainerRow } from './packet-plan.ts';
+import { LARGE_ROW, NO_SHORTCUT_ROW, ORDINARY_ROW, OTHER_BUILD, ownContainerRow } from './packet-plan.ts';
 import { FLANNEL, NO_AGENT, ONE_CONTAINER, type PacketRow, PROTECTED_FLANNEL } from './packet-table.ts';
 import { PREFERRING } from './replicas.ts';
 import { ratio, round } from './statistics.ts';
@@ -52,14 +52,18 @@ const PACKET_BUDGETS: readonly PacketBudget[] = [
   ['ordinary, 100 containers', ONE_CONTAINER, 'tcp', { direct: 0.97, vxlan: 0.97 }],
   ['30-peers', ORDINARY_ROW, 'tcp', { direct: 0.975, vxlan: 0.975 }],
   [ownContainerRow(LARGE_ROW), ownContainerRow(ORDINARY_ROW), 'tcp', { direct: 0.97, vxlan: 0.97 }],
-  ['fast-path', ORDINARY_ROW, 'roundTrip', { direct: 1.4, vxlan: 1.9 }],
-  ['fast-path', ORDINARY_ROW, 'stream', { direct: 1.35, vxlan: 1.8 }],
-  ['fast-path', ORDINARY_ROW, 'connection', { direct: 0.85, vxlan: 0.85 }],
+  ['fast-path', NO_SHORTCUT_ROW, 'roundTrip', { direct: 1.4, vxlan: 1.9 }],
+  ['fast-path', NO_SHORTCUT_ROW, 'stream', { direct: 1.35, vxlan: 1.8 }],
+  ['fast-path', NO_SHORTCUT_ROW, 'connection', { direct: 0.85, vxlan: 0.85 }],
   ['ordinary', ORDINARY_ROW + OTHER_BUILD, 'tcp', { direct: 0.99, vxlan: 0.99 }],
-  ['ordinary, 100 containers', FLANNEL, 'tcp', { direct: 0.9, vxlan: 0.87 }],
-  ['ordinary, 100 containers', PROTECTED_FLANNEL, 'tcp', { vxlan: 1 }],
-  ['host with ordinary', NO_AGENT, 'tcp', { direct: 0.92, vxlan: 0.92 }],
-  ['host with ordinary', NO_AGENT, 'udp', { direct: 0.9, vxlan: 0.9 }],
+  ['ordinary, 100 containers', FLANNEL, 'tcp', { direct: 1.4, vxlan: 1.15 }],
+  ['ordinary', NO_SHORTCUT_ROW, 'udp', { direct: 0.96, vxlan: 0.96 }],
+  ['host with ordinary', 'host with no-shortcut', 'tcp', { direct: 0.96, vxlan: 0.96 }],
+  ['no-shortcut', NO_SHORTCUT_ROW + OTHER_BUILD, 'tcp', { direct: 0.99, vxlan: 0.99 }],
+  ['no-shortcut, 100 containers', FLANNEL, 'tcp', { direct: 0.9, vxlan: 0.87 }],
+  ['no-shortcut, 100 containers', PROTECTED_FLANNEL, 'tcp', { vxlan: 1 }],
+  ['host with no-shortcut', NO_AGENT, 'tcp', { direct: 0.92, vxlan: 0.92 }],
+  ['host with no-shortcut', NO_AGENT, 'udp', { direct: 0.9, vxlan: 0.9 }],
 ];
 
 /** The least speeds of the fast path, relative to the ordinary path. */

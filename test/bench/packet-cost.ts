@@ -56,6 +56,8 @@ class Session {
     this.#listener = inNamespace(server.netns, () =>
       BlockingSocket.listen(socketAddress(server.address, port)),
     );
+    // The shortcut learns the server's MAC from its first connection, which takes the ordinary path.
+    inNamespace(client.netns, () => this.connection());
     this.#client = inNamespace(client.netns, () => BlockingSocket.connect(this.#address));
     this.#server = this.#listener.accept();
     this.#udp = udpSockets(pair, port);

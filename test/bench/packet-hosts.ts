@@ -1,5 +1,6 @@
 /** Builds the pairs of hosts whose packets are compared: connected by hand, by flannel's rules, or by two agents. Each has its own switch. */
 
+import { LINUX } from '../../src/linux/system.ts';
 import { eventually, until } from '../support/eventually.ts';
 import type { Agent } from '../support/lab/agent.ts';
 import { configFile, DUAL_STACK, routed } from '../support/lab/cluster.ts';
@@ -43,6 +44,8 @@ export interface ClusterSettings {
   /** By default docker0. */
   readonly bridge?: SharedBridge;
   readonly fastPath?: boolean;
+  /** Set to turn the shortcut off. Another build is never given that option. */
+  readonly shortcut?: false;
   /** Whether the cluster has a named network. */
   readonly named?: boolean;
   /** The number of services on the named network. */
@@ -149,6 +152,8 @@ export class PacketHosts implements AsyncDisposable {
     await this.#awaitPath(link.hosts[0], setup.containers.server.address);
     await this.#awaitPath(link.hosts[1], setup.containers.client.address);
     if (this.#settings.docker) await awaitNames(agents, shared);
+    const { shortcut, fastPath, executable } = settings;
+    if (this.#settings.docker && shortcut !== false && !fastPath && executable === undefined) await awaitShortcut(agents);
     if (!settings.named) return setup;
 
     await agents[0].json(['network', 'create', NAMED_NETWORK]);
@@ -274,10 +279,12 @@ export class PacketHosts implements AsyncDisposable {
     return { agent: new ConfinedAgent(host, executable, env), docker };
   }
 
-  async #startAgents([first, second]: Both<Agent>, { fastPath, bridge }: ClusterSettings): Promise<void> {
+  async #startAgents([first, second]: Both<Agent>, settings: ClusterSettings): Promise<void> {
+    const { fastPath, shortcut, bridge, executable } = settings;
     const options = [
       ...['--iface', 'eth0'],
       ...(fastPath ? ['--fast-path'] : []),
+      ...(shortcut === false && executable === undefined ? ['--shortcut=false'] : []),
       ...(bridge === 'user-defined' ? ['--docker'] : []),
     ];
     const { token } = await first.init([
@@ -304,6 +311,11 @@ interface Member {
 export async function setBridgeNetfilter(namespace: Namespace, isOn: boolean): Promise<void> {
   const keys = ['iptables', 'ip6tables', 'arptables'].map((tool) => `net.bridge.bridge-nf-call-${tool}`);
   await namespace.run(['sysctl', '--ignore', ...keys.map((key) => `${key}=${Number(isOn)}`)]);
+}
+
+/** Waits until the shortcut runs on all hosts, if the kernel has what it needs. */
+export async function awaitShortcut(agents: readonly Agent[]): Promise<void> {
+  if (LINUX.hasTcx()) for (const agent of agents) await agent.shows({ shortcut: { reason: null } });
 }
 
 function forBoth<T, R>([a, b]: Both<T>, make: (item: T, index: number) => Promise<R>): Promise<Both<R>> {

@@ -6,13 +6,16 @@ const PATHS: readonly PacketPath[] = ['direct', 'vxlan', 'direct-ipv6'];
 export const HOST_ROW = 'host';
 /** The row of docker0 in a cluster of two hosts. Other rows of docker0 are also compared with it. */
 export const ORDINARY_ROW = 'ordinary';
+/** The same with `--shortcut=false`, as on a host where another program's rules see containers' packets. */
+export const NO_SHORTCUT_ROW = 'no-shortcut';
 /** The row of docker0 in a cluster that nearly fills the default range. */
 export const LARGE_ROW = '250-hosts';
 /** Ends the name of a row whose agents run the executable of `--against`. */
 export const OTHER_BUILD = ', other build';
-const DEFAULT_ROWS = `${ORDINARY_ROW},30-peers,tsflannel,fast-path,${HOST_ROW}`;
+const DEFAULT_ROWS = `${ORDINARY_ROW},${NO_SHORTCUT_ROW},30-peers,tsflannel,fast-path,${HOST_ROW}`;
 const CLUSTERS: Readonly<Record<string, ClusterSettings>> = {
   [ORDINARY_ROW]: {},
+  [NO_SHORTCUT_ROW]: { shortcut: false },
   '30-peers': { peers: 30 },
   [LARGE_ROW]: { peers: 249 },
   tsflannel: { bridge: 'user-defined' },

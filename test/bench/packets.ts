@@ -17,6 +17,7 @@ import {
 import {
   HOST_ROW,
   LARGE_ROW,
+  NO_SHORTCUT_ROW,
   ORDINARY_ROW,
   OTHER_BUILD,
   ownContainerRow,
@@ -166,14 +167,14 @@ function clusterSite(name: string, { bridge }: ClusterSettings, setup: ClusterSe
     setup,
     containers,
     ownTraffic: [
-      { name: hostName, pair: setup.hosts, rivals: [NO_AGENT] },
+      { name: hostName, pair: setup.hosts, rivals: [NO_AGENT, ...(name === ORDINARY_ROW ? [`host with ${NO_SHORTCUT_ROW}`] : [])] },
       ...(OWN_CONTAINER_ROWS.includes(name) ? [ownContainer(name, setup)] : []),
     ],
   });
   const { containers, named, service } = setup;
   if (isHostRow(name)) return site();
   if (named === undefined) {
-    const rivals = name === ORDINARY_ROW ? [FLANNEL, PROTECTED_FLANNEL] : [FLANNEL, ORDINARY_ROW];
+    const rivals = [FLANNEL, PROTECTED_FLANNEL, ORDINARY_ROW, NO_SHORTCUT_ROW].filter((rival) => rival !== name);
     return site({ name, pair: containers, rivals });
   }
   if (service !== undefined)

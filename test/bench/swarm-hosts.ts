@@ -6,7 +6,7 @@ import type { Agent } from '../support/lab/agent.ts';
 import type { Host, L2, Lab } from '../support/lab/lab.ts';
 import { ConfinedAgent } from './packet-cgroup.ts';
 import type { Pair } from './packet-cost.ts';
-import { type PathKind, setBridgeNetfilter } from './packet-hosts.ts';
+import { awaitShortcut, type PathKind, setBridgeNetfilter } from './packet-hosts.ts';
 import { separateByGateway } from './packet-peers.ts';
 
 export const NETWORK = 'shop';
@@ -32,8 +32,8 @@ export interface DockerSetup extends Site {
   readonly hasFastPath: boolean;
   readonly client: DockerContainer;
   readonly containers: Pair;
-  /** The server's service address; Swarm's containers have none. */
-  readonly service?: string;
+  /** The client and a further server behind a service address; Swarm has none. */
+  readonly service?: Pair;
 }
 
 export interface Variant {
@@ -71,6 +71,8 @@ export async function tsflannelSetup(
   for (const agent of [first, second]) await agent.json(['docker-opts', '--apply']);
   await first.json(['network', 'create', NETWORK, '--timeout', '60s']);
   const { client, containers } = await runContainers(site);
+  // Another container is the replica, because connections to a replica do not take the shortcut on the client's host.
+  const replica = await b.engine.runContainer('replica', ['--network', NETWORK, '--label', 'io.tsflannel.service=backend']);
   const device = path === 'direct' ? 'eth0' : 'flannel.1';
   const isRouted = async ({ host }: DockerHost, to: string): Promise<boolean> =>
     (await host.ip(`route get ${to}`)).includes(` dev ${device} `);
@@ -78,13 +80,14 @@ export async function tsflannelSetup(
     `both hosts route by ${device}`,
     async () => (await isRouted(a, containers.server.address)) && isRouted(b, client.address),
   );
-  const service = await eventually('the service is balanced', async () => {
+  const via = await eventually('the service is balanced', async () => {
     const table = await a.host.run(['nft', 'list table ip tsflannel-services']);
     return /chain tsf-to-(\S+)/.exec(table)?.[1]?.replaceAll('-', '.');
   });
   const { problems } = await first.status();
   if (problems.some(({ code }) => code === 'fast-path-unavailable'))
     throw new Error('this kernel cannot run the fast path');
+  if (!hasFastPath && !isOther) await awaitShortcut([first, second]);
   const name = `${hasFastPath ? 'fast path' : 'tsflannel'}${isOther ? ', other build' : ''}`;
   return {
     ...site,
@@ -93,7 +96,7 @@ export async function tsflannelSetup(
     hasFastPath,
     client,
     containers: { ...containers, cgroup: first.socketCgroup },
-    service,
+    service: { client: containers.client, server: endOf(replica), via, cgroup: first.socketCgroup },
   };
 }
 
@@ -123,15 +126,13 @@ async function buildSite(lab: Lab, prefix: string, bridgeNetfilter: boolean): Pr
 async function runContainers({ a, b }: Site): Promise<Pick<DockerSetup, 'client' | 'containers'>> {
   const onNetwork = ['--network', NETWORK];
   const client = await a.engine.runContainer('client', onNetwork);
-  const server = await b.engine.runContainer('server', [
-    ...onNetwork,
-    '--label',
-    'io.tsflannel.service=backend',
-  ]);
+  const server = await b.engine.runContainer('server', onNetwork);
   await eventually('the client reaches the server', () =>
     a.engine.docker(['exec', 'client', 'ping', '-c1', '-W1', 'server']),
   );
-  const endOf = ({ namespace, address }: DockerContainer): Pair['client'] =>
-    Object.assign(namespace, { address });
   return { client, containers: { client: endOf(client), server: endOf(server) } };
+}
+
+function endOf({ namespace, address }: DockerContainer): Pair['client'] {
+  return Object.assign(namespace, { address });
 }

@@ -122,9 +122,9 @@ export function averageCopies(path: PathKind, samples: readonly Sample[]): reado
 
 /** The server at its own address, and at its service address if it has one. */
 function subjectsOf(setup: DockerSetup): readonly Subject[] {
-  const { name, containers, service } = setup;
+  const { name, service } = setup;
   if (service === undefined) return [setup];
-  return [setup, { ...setup, name: `${name}, service address`, containers: { ...containers, via: service } }];
+  return [setup, { ...setup, name: `${name}, service address`, containers: service }];
 }
 
 export function speedTable(speeds: readonly SpeedRow[]): string {

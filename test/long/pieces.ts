@@ -555,6 +555,8 @@ export const PIECES: readonly Piece[] = [
         'integration/agent/operations/cluster/leases',
       ],
       'lab/scenarios/fast-path-differential': ['lab/scenarios/fast-path'],
+      'lab/scenarios/shortcut-differential': ['lab/scenarios/shortcut'],
+      'lab/scenarios/shortcut-survival': ['lab/scenarios/shortcut'],
       'lab/scenarios/init-host-names': [
         'unit/cli/peer-names',
         'unit/cli/start',
@@ -661,6 +663,13 @@ export const PIECES: readonly Piece[] = [
     ],
     needs: ['need_lab', 'need_docker', 'need_browser'],
     env: { TSFLANNEL_TEST_FAST_PATH: '1' },
+  },
+  {
+    name: 'no-shortcut',
+    description: "Docker's main scenarios once more, with the shortcut off in every agent",
+    repeats: ['docker/isolation', 'docker/private-bridges', 'docker/real-engine', 'docker/restricted', 'docker/services'],
+    needs: ['need_lab', 'need_docker', 'need_browser'],
+    env: { TSFLANNEL_TEST_SHORTCUT: '0' },
   },
   ...Array.from({ length: SIMULATOR_PIECES }, (_, index) => ({
     name: `simulator-${index + 1}`,

@@ -26,8 +26,8 @@ describe('the shortcut', () => {
   afterAll(() => Promise.all([a, b].map((host) => host[Symbol.asyncDispose]())));
 
   /** The entry of an open connection to this server, in the client's direction. */
-  const established = ([client, server]: typeof shared, port: number): unknown[] => [
-    expect.stringMatching(
+  const established = ([client, server]: typeof shared, port: number): RegExp[] => [
+    new RegExp(
       ` ESTABLISHED src=${client.address} dst=${server.address} sport=\\d+ dport=${port} src=`,
     ),
   ];
