@@ -17,6 +17,7 @@ import {
   type CountingRule,
   conditionalRules,
   countOf,
+  iptablesRule,
   ruleOnEachHook,
   shell,
 } from '../../support/lab/counting-rules.ts';
@@ -40,6 +41,7 @@ import { SEED } from '../../support/seed.ts';
 const SHARED = { bridge: 'docker0', range: toCidr('10.5.0.0/16'), local: toCidr('10.5.1.0/24') };
 const NAMED = { bridge: 'tsfl-0000000001', range: toCidr('10.6.0.0/16'), local: toCidr('10.6.1.0/24') };
 const SCOPE: ProofScope = { uplinks: ['eth0'], networks: [SHARED, NAMED] };
+const REJECTED_PORT = 7;
 const UFW = readFileSync(
   new URL('../../unit/dataplane/firewall/inspection/listings/ufw.iptables', import.meta.url),
   'utf8',
@@ -67,6 +69,8 @@ useLab(async (lab) => {
   await a.sysctl('net.ipv4.igmp_link_local_mcast_reports', 0); // which the rules would count
   await b.sysctl('net.ipv4.igmp_link_local_mcast_reports', 0);
   await b.sysctl('net.ipv4.ip_forward', 1);
+  await b.sysctl('net.ipv4.icmp_ratemask', 0);
+  await runTool(b, `iptables-nft -A FORWARD -p tcp --dport ${REJECTED_PORT} -j REJECT`);
   const named = async (on: Host, slot: number): Promise<Container> => {
     const addresses = { address: `10.6.${slot}.2/24`, gateway: `10.6.${slot}.1/24` };
     const container = await lab.container(`named${slot}`, on, { bridge: NAMED.bridge, ...addresses });
@@ -118,11 +122,12 @@ async function boot(docker: DockerRules): Promise<void> {
   proof = new Proof({ system, firewall, ruleChanges: watch, rulesReader, tables, urgentTables });
 }
 
-/** Runs a whole connection in each direction of each network. */
+/** Runs a whole connection in each direction of each network, and one that the other host answers with an ICMP error. */
 async function connectAll(): Promise<void> {
   for (const [here, there] of pairs) {
     expect(await seenAs(here, there.address)).toBe(here.address);
     expect(await seenAs(there, here.address)).toBe(there.address);
+    await expect(seenAs(here, there.address, REJECTED_PORT)).rejects.toThrow('ECONNREFUSED');
   }
 }
 
@@ -178,12 +183,22 @@ test('fails for each rule that counts packets, on every hook of every family', a
   expect(Math.min(proven, counting)).toBeGreaterThan(25);
 });
 
+test('fails for rules that count only the ICMP errors of a connection', async () => {
+  const rules = ['-p icmp', '-s 10.99.1.12'].flatMap((match) =>
+    ['raw PREROUTING', 'mangle POSTROUTING', 'filter FORWARD'].map((place) => {
+      const [table = '', chain = ''] = place.split(' ');
+      return iptablesRule(table, chain, match);
+    }),
+  );
+  expect(await judge(rules)).toEqual({ missed: [], proven: 0, counting: rules.length });
+});
+
 test('fails for each generated iptables rule that counts packets', async () => {
   const interfaces = ['eth0', 'eth+', 'docker0', 'docker', 'tsfl-+', 'br-+', '+'];
   const prefixes = ['10.0.0.0/8', '10.5.0.0/16', '10.5.1.0/24', '10.5.1.2', '10.5.2.2', '10.6.1.0/25'].concat(
-    ['10.6.2.0/24', '10.5.0.0/23', '172.18.0.0/16', '10.0.0.2/255.0.0.255'],
+    ['10.6.2.0/24', '10.5.0.0/23', '172.18.0.0/16', '10.99.1.0/24', '10.0.0.2/255.0.0.255'],
   );
-  const rules = await fc.sample(conditionalRules({ interfaces, prefixes }), {
+  const rules = await fc.sample<CountingRule>(conditionalRules({ interfaces, prefixes }), {
     seed: SEED,
     numRuns: scaled(800),
     plugins: [fc.unbiased()],

@@ -9,7 +9,7 @@
  *
  * A base chain of nftables on the way must have no rules, and accept by its policy. Pure.
  */
-import { type Cidr, cidrCovers, cidrsOverlap, parseCidr } from '../../../lib/net/cidr.ts';
+import { type Cidr, cidrCovers, cidrsOverlap, parseCidr, toCidr } from '../../../lib/net/cidr.ts';
 import { type ChainTable, quickPrefixes, rulesOf } from '../../../linux/firewall/iptables/iptables-text.ts';
 import { hex, MARKS } from '../../../linux/firewall/marks.ts';
 import { isOfIptables, type NftChain } from '../../../linux/firewall/nft/nft-chains.ts';
@@ -46,8 +46,11 @@ interface Addresses {
   readonly except?: Cidr;
 }
 
+const ANYWHERE: Addresses = { within: toCidr('0.0.0.0/0') };
+
 /** Packets that tsflannel's rules treat alike. */
 interface Packets {
+  readonly protocol: 'tcp' | 'icmp';
   readonly src: Addresses;
   readonly dst: Addresses;
   readonly in: string;
@@ -87,20 +90,23 @@ function chainObjection({ family, table, name, hook, policy, rules }: NftChain):
   return `the chain ${name} of the nftables table ${family} ${table} may see container traffic`;
 }
 
-/** Both directions of each network on each uplink. A subnet is split as in tsflannel's accepts. */
+/** Both directions of each network on each uplink, and the ICMP errors. A subnet is split as in tsflannel's accepts. */
 function packetsOf({ networks, uplinks }: ProofScope): readonly Packets[] {
   return networks.flatMap(({ bridge, range, local }) => {
     const remote = { within: range, except: local };
     return quickPrefixes(local).flatMap((within) =>
-      uplinks.flatMap((uplink) => [
-        { src: { within }, dst: remote, in: bridge, out: uplink, bridge },
-        { src: remote, dst: { within }, in: uplink, out: bridge, bridge },
+      uplinks.flatMap((uplink): readonly Packets[] => [
+        { protocol: 'tcp', src: { within }, dst: remote, in: bridge, out: uplink, bridge },
+        { protocol: 'tcp', src: remote, dst: { within }, in: uplink, out: bridge, bridge },
+        { protocol: 'icmp', src: ANYWHERE, dst: { within }, in: uplink, out: bridge, bridge },
       ]),
     );
   });
 }
 
 function tableObjection(table: string, chains: ChainTable, packets: Packets): Objection {
+  // NAT chains see only the first packet of a connection.
+  if (table === 'nat' && packets.protocol === 'icmp') return null;
   return firstObjection(IPTABLES_HOOKS, (hook) => {
     const end = follow(chains, hook, hook === 'PREROUTING' ? { ...packets, out: null } : packets);
     if (end === 'accepted' || (end === 'passed' && chains.get(hook)?.policy !== 'DROP')) return null;
@@ -116,6 +122,8 @@ function follow(
   packets: Packets,
 ): 'accepted' | 'passed' | { readonly rule: string } {
   const isOurs = chain === RAW_CHAIN || chain === FORWARD_CHAIN;
+  // Both chains accept a member's errors about a connection that they accept.
+  if (isOurs && packets.protocol === 'icmp') return 'accepted';
   const next = JUMPS.get(chain);
   for (const rule of rulesOf(chains, chain)) {
     const { holds, rest } = testRule(rule, packets);
@@ -143,7 +151,7 @@ function testRule(rule: string, packets: Packets): { readonly holds: Holds; read
     (value) => hasAddresses(value, packets.dst),
     (value) => namesInterface(value.replace(/\+$/, '*'), packets.in),
     (value) => namesInterface(value.replace(/\+$/, '*'), packets.out),
-    (value) => (/^(udp|icmp|sctp|esp|ah|gre)$/.test(value) ? false : value === 'tcp' || null),
+    (value) => (/^(tcp|udp|icmp|sctp|esp|ah|gre)$/.test(value) ? value === packets.protocol : null),
   ];
   const results = tests.map((test, at): Holds => {
     const value = parts[2 * at + 1];

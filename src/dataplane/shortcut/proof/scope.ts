@@ -1,6 +1,7 @@
 /**
  * The packets that a proof is about: unmarked TCP packets over IPv4 that this host forwards between one of its containers
- * and a container of the same network on another host. Neither address belongs to this host. Pure.
+ * and a container of the same network on another host. Neither address belongs to this host. The ICMP errors that the
+ * other host sends about them count too. Pure.
  */
 import type { Cidr } from '../../../lib/net/cidr.ts';
 
