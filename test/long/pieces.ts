@@ -557,6 +557,7 @@ export const PIECES: readonly Piece[] = [
       'lab/scenarios/fast-path-differential': ['lab/scenarios/fast-path'],
       'lab/scenarios/shortcut-differential': ['lab/scenarios/shortcut'],
       'lab/scenarios/shortcut-survival': ['lab/scenarios/shortcut'],
+      'lab/scenarios/shortcut-busy-peers': ['lab/scenarios/shortcut', 'unit/dataplane/paths/probe-rate'],
       'lab/scenarios/init-host-names': [
         'unit/cli/peer-names',
         'unit/cli/start',

@@ -46,11 +46,11 @@ export function iptablesRule(table: string, chain: string, text: string, isFirst
 }
 
 /** A base chain of its own. In a table that iptables also uses, the table stays. */
-export function nftRule(table: string, declaration: string): CountingRule {
+export function nftRule(table: string, declaration: string, match = 'meta protocol ip'): CountingRule {
   const chain = `${table} counting`;
   const isShared = !table.endsWith(' admin');
   return {
-    add: `nft 'add table ${table}; add chain ${chain} { ${declaration}; }; add rule ${chain} meta protocol ip counter'`,
+    add: `nft 'add table ${table}; add chain ${chain} { ${declaration}; }; add rule ${chain} ${match} counter'`,
     list: `nft list chain ${chain}`,
     remove: isShared ? `nft 'flush chain ${chain}; delete chain ${chain}'` : `nft delete table ${table}`,
   };
