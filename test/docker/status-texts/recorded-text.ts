@@ -43,10 +43,10 @@ async function settledText(cause: RegExp, read: Read): Promise<string> {
   return await eventually('a text that no longer changes', readSettled, SLOW_MS);
 }
 
-/** The words of a text without ids, the version, Raft's state and measurements. */
+/** The words of a text without ids, the version, Raft's state, the shortcut's state and measurements. */
 function steady(text: string): string {
   return text
-    .replace(/^(cluster|host|raft|routes) {2}.*(\n {9,}.*)*/gm, '$1')
+    .replace(/^(cluster|host|raft|routes|tcp) {2}.*(\n {9,}.*)*/gm, '$1')
     .replace(/(?<=^host-\w {2}(\S+ +){3}).*/gm, '')
     .replace(/\s+/g, ' ')
     .replace(/br-[\da-f]{12}/g, 'BRIDGE')
