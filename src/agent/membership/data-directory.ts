@@ -15,7 +15,7 @@ import { RECEIVED_LISTS_FILE } from '../../cluster/lists/saved-lists.ts';
 import { COPY_MARK_FILE } from '../../cluster/recovery/marks.ts';
 import { APPLIED_COMMANDS_FILE } from '../../cluster/replica/applied-commands-file.ts';
 import { LEASE_CACHE_FILE } from '../../cluster/state/leases/lease-cache.ts';
-import { AGENT_OPTIONS_FILE } from '../../config/agent-options.ts';
+import { AGENT_OPTIONS_FILE, SHORTCUT_OPTION_FILE } from '../../config/agent-options.ts';
 import { SETUP_FILE } from '../../config/setup-record.ts';
 import { INTERFACE_FILE } from '../../dataplane/interface/last-interface.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
@@ -36,6 +36,7 @@ export function dataFiles(dataDir: string) {
   return {
     /** The options that the user gave, stored so that later starts need not repeat them. */
     options: join(dataDir, AGENT_OPTIONS_FILE),
+    shortcutOption: join(dataDir, SHORTCUT_OPTION_FILE),
     /** How `init` or `join` was called. */
     setup: join(dataDir, SETUP_FILE),
     /** The name of the interface that the agent chose itself, so that it finds the same one again. */
