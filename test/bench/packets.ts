@@ -37,8 +37,8 @@ import {
 } from './packet-table.ts';
 import { inTurns, type Relative } from './statistics.ts';
 
-/** The time that agents get to adapt their rules to new containers. */
-const ADAPT_MS = 1_000;
+/** The time that agents get to adapt to new containers. While they are busy, a connection may lose the shortcut. */
+const ADAPT_MS = 12_000;
 const FLANNEL_ON_NETWORK = 'flannel on a user-defined network';
 /** The rows that also measure a host's packets to its own container. */
 const OWN_CONTAINER_ROWS = [ORDINARY_ROW, LARGE_ROW];

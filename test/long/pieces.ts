@@ -304,8 +304,8 @@ export const PIECES: readonly Piece[] = [
   {
     name: 'open-connections',
     description:
-      'permitted connections on 31 paths while conntrack loses them, compared with an earlier release',
-    longOnly: { 'docker/open-connections': ['lab/firewall/flush'] },
+      'permitted connections on 31 paths while conntrack loses them, and on the shortcut of each Docker',
+    longOnly: { 'docker/open-connections': ['lab/firewall/flush'], 'docker/shortcut': ['lab/scenarios/shortcut'] },
     needs: ['need_lab', 'need_docker'],
   },
   {

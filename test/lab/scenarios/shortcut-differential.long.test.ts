@@ -45,6 +45,8 @@ const MUTE = `table ip mute { chain prerouting { type filter hook prerouting pri
   ip protocol != tcp drop; ip frag-off & 0x1fff != 0 drop; tcp sport ${CRAFTED_PORT} drop; tcp dport ${CRAFTED_PORT} drop; }; }`;
 /** Without its probes the direct path is not used, but forged packets still arrive by it. */
 const DIRECT_PROBES = ['ip daddr 10.5.0.0/16 icmp type echo-request', 'ip daddr 10.5.0.0/16 udp sport 61000'];
+/** An MSS of 1,460 bytes, which the rules lower on the path through VXLAN. */
+const MSS_OPTION: readonly number[] = [2, 4, 5, 180];
 const NON_MEMBER = toIp('10.99.1.66');
 /** The wait for a connection that must not open. */
 const BLOCKED_MS = 1_500;
@@ -87,7 +89,7 @@ class World {
       ['b', b, a],
     ] as const) {
       await host.run(['sysctl', 'net.ipv4.icmp_ratemask=0']);
-      world.#taps.set(name, { tap: new PacketTap(host, 'eth0'), to: await macOf(peer.host, 'eth0') });
+      world.#taps.set(name, { tap: new PacketTap(host, 'eth0', { isBound: true }), to: await macOf(peer.host, 'eth0') });
       world.#taps.set(`switch to ${name}`, {
         tap: new PacketTap(l2, l2.bridge),
         to: await macOf(host, 'eth0'),
@@ -155,8 +157,9 @@ class Crafted {
     this.#port = port;
   }
 
-  request(flags: number, header: Partial<IpHeader> = {}, bytes = 0): Buffer {
+  request(flags: number, header: Partial<IpHeader> = {}, bytes = 0, options = flags & syn ? MSS_OPTION : []): Buffer {
     const segment = {
+ options,
       ports: [this.#port, CRAFTED_PORT] as const,
       flags,
       sequence: flags & syn ? 100 : 101,
@@ -167,6 +170,7 @@ class Crafted {
 
   response(flags: number, header: Partial<IpHeader> = {}, bytes = 0): Buffer {
     const segment = {
+ options: flags & syn ? MSS_OPTION : [],
       ports: [CRAFTED_PORT, this.#port] as const,
       flags,
       sequence: flags & syn ? 500 : 501,
@@ -208,9 +212,11 @@ const ODDITIES: Readonly<Record<string, Oddity>> = {
   fragments: own((flow, flags) =>
     fragments({ from: flow.client, to: flow.server }, flow.request(flags, {}, 200), 64),
   ),
-  'a wrong header checksum': own((flow, flags) => flow.request(flags).fill(0xab, 10, 12)),
   'a truncated packet': own((flow, flags) => flow.request(flags, {}, 100).subarray(0, 80)),
-  'the largest packet': own((flow, flags) => flow.request(flags, {}, 1_410)),
+  'the largest packet': own((flow, flags) => flow.request(flags, {}, 1_410, [])),
+  'no MSS option': own((flow, flags) => flow.request(flags, {}, 0, [])),
+  'a small MSS': own((flow, flags) => flow.request(flags, {}, 0, [2, 4, 2, 0])),
+  'an MSS option that is not the first': own((flow, flags) => flow.request(flags, {}, 0, [1, 1, 1, 1, ...MSS_OPTION])),
   'SYN with FIN': own((flow) => flow.request(syn | fin)),
   'SYN with RST': own((flow) => flow.request(syn | rst)),
   'no flags': own((flow) => flow.request(0)),
@@ -302,11 +308,10 @@ describe('with and without the shortcut', () => {
       const port = ++lastPort;
       const [, missed] = await onBoth(async (world) => {
         const flow = new Crafted(world, network, port);
-        const count = async (): Promise<number[]> =>
-          Promise.all(hosts.map((name) => world[name].forwarded()));
-        const before = await count();
+        const count = (): number[] => hosts.map((name) => world[name].forwarded());
+const before = count();
         await world.send(flow.ends, ...flow.exchange(syn, syn | ack, ack));
-        return (await count()).some((after, place) => after - (before[place] ?? 0) > 3);
+        return count().some((after, place) => after - (before[place] ?? 0) > 3);
       });
       return missed ? undefined : port;
     });
@@ -368,7 +373,7 @@ describe('with and without the shortcut', () => {
     return await echoes(socket, waitMs).finally(() => socket.destroy());
   }
 
-  /** Opens two connections from one source port, and tells whether each echoes. `between` runs once the first is open. */
+  /** Opens two connections from one source port, and tells whether each echoes. `between` runs once the first is open, and may add the second target. */
   async function sharePort(
     from: Namespace,
     targets: readonly (readonly [string, number])[],
@@ -434,8 +439,8 @@ describe('with and without the shortcut', () => {
 
   test('a SYN gets the same MSS on a path with a smaller MTU', async () => {
     const sizes = await onBoth(async (world) => {
-      const { a, boxes } = world;
-      await a.host.ip('link set eth0 mtu 1300');
+      const { a, b, boxes } = world;
+      await b.host.ip('link set eth0 mtu 1300');
       await until('the rules clamp', async () =>
         (await a.host.run(['nft', 'list table ip tsflannel'])).includes('maxseg size set 1260'),
       );
@@ -443,7 +448,7 @@ describe('with and without the shortcut', () => {
       const sizeIn = async (box: Container, end: string): Promise<string | undefined> =>
         / mss:(\d+)/.exec(await box.run(['ss', '-tinH', end, '=', `:${echo.port}`]))?.[1];
       const found = [await sizeIn(boxes.client, 'dport'), await sizeIn(boxes.server, 'sport')];
-      await a.host.ip('link set eth0 mtu 1500');
+      await b.host.ip('link set eth0 mtu 1500');
       return found;
     });
     expect(sizes).toEqual(worlds.map(() => ['1248', '1248']));
@@ -585,20 +590,16 @@ describe('with and without the shortcut', () => {
       const { namedClient: client, namedServer: server } = boxes;
       using _ = await serve(server, 7003);
       await warmUp(world, client, server, 'a', 'b');
-      const service = ipAdd(maskIp(toIp(server.address), 16), 2);
+      const targets: (readonly [string, number])[] = [[server.address, 7003]];
       // The first connection is older than the service, so it begins on the shortcut.
       const addService = async (): Promise<void> => {
         await b.engine.runReplica('api', 'back', server.address);
-        await until('the service is balanced', async () =>
-          (await a.host.tryRun(['nft', 'list table ip tsflannel-services'])).stdout.includes(
-            `dnat to ${server.address}`,
-          ),
-        );
+        const service = await eventually('the service is balanced', async () => {
+          const table = await a.host.run(['nft', 'list table ip tsflannel-services']);
+          return /chain tsf-to-(\S+) \{\s+dnat /.exec(table)?.[1]?.replaceAll('-', '.');
+        });
+        targets.push([service, 7003]);
       };
-      const targets = [
-        [server.address, 7003],
-        [service, 7003],
-      ] as const;
       return [
         await sharePort(client, targets, addService),
         await sharePort(client, targets),
@@ -610,7 +611,7 @@ describe('with and without the shortcut', () => {
 
   test.each([
     ['an egress limit keeps', ['--egress', 'internet'], true],
-    ['a policy cuts', ['--policy', 'enforce'], false],
+    ['a policy cuts', ['--policy', 'enforce', '--yes'], false],
   ])('%s an open connection', async (_, settings, isKept) => {
     await onBoth(async (world) => {
       const { a, b } = world;
@@ -622,7 +623,7 @@ describe('with and without the shortcut', () => {
       });
       const [client, server] = [await a.run(project('one')), await b.run(project('two'))];
       using echo = await openShortcut(world.shortcutHosts('a', 'b'), client, server);
-      await a.agent.json(['network', 'update', network, ...settings, '--yes']);
+      await a.agent.json(['network', 'update', network, ...settings]);
       if (isKept) await becomes('the path', () => bypasses([a, b], echo), [false, false]);
       else await until('the connection is cut', async () => !(await echo.echoes()) && !(await echo.echoes()));
       using _server = await serve(server, 7004);

@@ -25,6 +25,8 @@ export interface Segment {
   readonly sequence: number;
   readonly acknowledged: number;
   readonly flags: number;
+  /** The bytes of the options, a multiple of four. */
+  readonly options?: readonly number[];
 }
 
 export function isIpv6(packet: Buffer): boolean {
@@ -65,9 +67,10 @@ function ipv6Packet(header: IpHeader, protocol: number, payload: Uint8Array): Bu
 }
 
 export function tcpPacket(header: IpHeader, segment: Segment, data: Uint8Array): Buffer {
-  const { ports, sequence, acknowledged, flags } = segment;
-  const fields = [...ports.flatMap(u16), ...u32(sequence), ...u32(acknowledged), 0x50, flags, ...u16(0xffff)];
-  return withChecksum(header, PROTOCOL.tcp, [...fields, 0, 0, 0, 0], 16, data);
+  const { ports, sequence, acknowledged, flags, options = [] } = segment;
+  const offset = (5 + options.length / 4) << 4;
+  const fields = [...ports.flatMap(u16), ...u32(sequence), ...u32(acknowledged), offset, flags, ...u16(0xffff)];
+  return withChecksum(header, PROTOCOL.tcp, [...fields, 0, 0, 0, 0, ...options], 16, data);
 }
 
 export function udpPacket(header: IpHeader, ports: Segment['ports'], data: Uint8Array): Buffer {

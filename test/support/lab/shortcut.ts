@@ -8,6 +8,7 @@ import { routed } from './cluster.ts';
 import { DOCKER_RULES, startDocker } from './docker-rules.ts';
 import { Echo } from './echo.ts';
 import { ServiceAgent } from './fast-path.ts';
+import { inNamespace } from './in-namespace.ts';
 import type { Container, Host, L2, Lab } from './lab.ts';
 import { LightHost } from './light-containers.ts';
 import type { Namespace } from './namespace.ts';
@@ -65,14 +66,13 @@ export class ShortcutHost implements AsyncDisposable {
     return this.#light.engine;
   }
 
-  /** How many packets the host's IP stack has forwarded. Packets on the shortcut are missing from that. */
-  async forwarded(): Promise<number> {
-    return Number(/^Ip:(?: \d+){5} (\d+)/m.exec(await this.#procNet('snmp'))?.[1]);
+  forwarded(): number {
+    return forwardedBy(this.host);
   }
 
   /** The conntrack entries of TCP that have this port. */
   async entries(port: number): Promise<readonly string[]> {
-    const lines = (await this.#procNet('nf_conntrack')).split('\n');
+    const lines = procNet(this.host, 'nf_conntrack').split('\n');
     return lines.filter((line) => line.includes(' tcp ') && line.includes(`port=${port} `));
   }
 
@@ -99,13 +99,6 @@ export class ShortcutHost implements AsyncDisposable {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.engine[Symbol.asyncDispose]();
-  }
-
-  async #procNet(file: string): Promise<string> {
-    const pid = this.host.programs.find(({ running }) => running)?.pid;
-    return pid === undefined
-      ? await this.host.run(['cat', `/proc/net/${file}`])
-      : readFileSync(`/proc/${pid}/net/${file}`, 'utf8');
   }
 
   async #startDocker(): Promise<void> {
@@ -142,15 +135,22 @@ export class ShortcutHost implements AsyncDisposable {
   }
 }
 
+/** How many packets a host's IP stack has forwarded. Packets on the shortcut are missing from that. */
+export function forwardedBy(host: Namespace): number {
+  return Number(/^Ip:(?: \d+){5} (\d+)/m.exec(procNet(host, 'snmp'))?.[1]);
+}
+
+function procNet({ netns }: Namespace, file: string): string {
+  return inNamespace(netns, () => readFileSync(`/proc/thread-self/net/${file}`, 'utf8'));
+}
+
 /** For each host, whether the connection's packets bypass its IP stack. Rejects if an echo is lost. */
-export async function bypasses(
-  hosts: readonly ShortcutHost[],
+export async function bypasses(hosts: readonly Pick<ShortcutHost, 'forwarded'>[],
   echo: Pick<Echo, 'echoesTimes'>,
 ): Promise<readonly boolean[]> {
-  const count = (): Promise<number[]> => Promise.all(hosts.map((host) => host.forwarded()));
-  const before = await count();
+  const before = hosts.map((host) => host.forwarded());
   if (!(await echo.echoesTimes(ECHOES))) throw new Error('an echo was lost');
-  return (await count()).map((after, place) => after - (before[place] ?? 0) < ECHOES);
+  return hosts.map((host, place) => host.forwarded() - (before[place] ?? 0) < ECHOES);
 }
 
 /** Opens connections until one takes the shortcut on all these hosts. */
