@@ -194,8 +194,10 @@ describe('the tools', () => {
     const why = (port: number) => () =>
       a.agent.ask('why', { ip: toIp(server.address), from: toIp(client.address), port });
     await listen(server, [7002]);
-    await becomes('why', why(7002), { conclusion: { code: 'works' } });
-    await becomes('why', why(7003), { conclusion: { code: expect.stringMatching(/refused|closed|listen/) } });
+    await becomes('why', why(7002), {
+      conclusion: { text: expect.stringContaining('accepts connections to TCP port 7002') },
+    });
+    await becomes('why', why(7003), { conclusion: { code: 'port-closed' } });
     expect(await echo.echoesTimes(1)).toBe(true);
   });
 });
