@@ -307,7 +307,10 @@ export async function readAgentOptions(path: string): Promise<RawAgentOptions> {
 }
 
 /** Writes the files only if the options have changed, so that most restarts do not wait for the disk. */
-export async function writeAgentOptions(path: string, { shortcut, ...others }: RawAgentOptions): Promise<void> {
+export async function writeAgentOptions(
+  path: string,
+  { shortcut, ...others }: RawAgentOptions,
+): Promise<void> {
   const [main, further] = optionFiles(path);
   for (const file of [main, further]) await file.read().catch(() => null); // a damaged file is replaced
   await further.update(shortcut === undefined ? null : { shortcut });

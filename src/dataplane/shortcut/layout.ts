@@ -3,13 +3,13 @@ import { WORKSPACE } from '../fast-path/layout.ts';
 
 /** How long the programs forward after a proof has begun. Their clock lags by up to 10 ms, which makes half a second. */
 export const LEASE_MS = 490;
-/** The most open connections. Further ones take the ordinary path. Handing this many to conntrack takes about a lease. */
-export const CONNECTIONS_MAX = 16_384;
+/** The most open connections. Further ones take the ordinary path. Handing this many to conntrack takes about 100 ms. */
+export const CONNECTIONS_MAX = 3_000;
 /** The most ended connections that are remembered. A further one replaces the least recently used. */
 export const ENDED_MAX = 16_384;
 /** How long the late packets of an ended connection are forwarded, which is conntrack's time for TIME_WAIT. */
 export const ENDED_MS = 120_000;
-/** The most local addresses, and the most subnets and slices of peers. The others take the ordinary path. */
+/** The most local addresses, and the most subnets and slices of peers, as well as hosts' addresses. The others take the ordinary path. */
 export const LOCALS_MAX = 4_096;
 export const PEERS_MAX = 16_384;
 /** The most replicas of services. With more, named networks do not get the shortcut. */
@@ -104,6 +104,8 @@ export interface Maps {
   readonly alarm: number;
   readonly locals: number;
   readonly peers: number;
+  /** The addresses of the hosts. */
+  readonly members: number;
   /** The addresses to which a service address may be translated. */
   readonly replicas: number;
   /** KEY to RECORD, for the open connections and for the ended ones. */

@@ -21,7 +21,6 @@ import { NOTHING_WANTED, uplinksOf, type Wanted } from './wanted.ts';
 
 /** The interval of the search for idle connections. */
 const SWEEP_MS = 60_000;
-const PRESENT = Buffer.of(1);
 
 export interface RunningOptions {
   /** Finds the bridge ports of the running containers, by their processes. */
@@ -97,7 +96,7 @@ export class RunningShortcut {
     this.#wanted = wanted;
     const added = replicas.difference(before.replicas);
     if (added.size > 0 || replicas.size !== before.replicas.size) {
-      this.#tables.replicas.replaceAll(new Map(replicas.values().map((address) => [address, PRESENT])));
+      this.#tables.replicas.setTo(replicas);
       if (added.size > 0) this.#release(({ remote }) => added.has(remote));
     }
     if (
@@ -187,7 +186,7 @@ export class RunningShortcut {
     this.#prepared = prepared;
     this.#routes ??= this.#readRoutes();
     const [routes, ports] = await Promise.all([this.#routes, this.#options.findPorts()]);
-    const { networks, containers } = this.#wanted;
+    const { networks, containers, members } = this.#wanted;
     const { links, attached } = this.#attachments;
     const facts = {
       links: new Map(links.map((link) => [link.name, link])),
@@ -201,6 +200,7 @@ export class RunningShortcut {
       (address, value) => locals.get(address)?.readUInt32LE(LOCAL.port) !== value.readUInt32LE(LOCAL.port),
     );
     this.#tables.peers.replaceAll(new Map(networks.flatMap((network) => [...peerEntries(network, facts)])));
+    this.#tables.members.setTo(members);
     prepared.locals = locals;
     return prepared;
   }

@@ -23,6 +23,8 @@ import { shortcutProgram } from './program.ts';
 
 const BATCH = 512;
 const FIRST = new Uint8Array(4);
+/** The layout of a map that is only a set. */
+const NO_VALUE = { bytes: 1, learned: 1 };
 const BOTH_FINS = 0x0101;
 
 /** The clock of the programs, in milliseconds. */
@@ -118,6 +120,11 @@ class AddressMap {
     this.#entries.delete(address);
   }
 
+  /** Makes a map that is only a set have exactly these addresses. */
+  setTo(addresses: Iterable<Ip>): void {
+    this.replaceAll(new Map(Array.from(addresses, (address) => [address, Buffer.alloc(1)])));
+  }
+
   replaceAll(entries: Entries): void {
     for (const address of this.#entries.keys()) if (!entries.has(address)) this.delete(address);
     for (const [address, value] of entries) this.put(address, value);
@@ -129,6 +136,7 @@ export class Tables implements Disposable {
   readonly programs: Readonly<Record<Direction, BpfProgram>>;
   readonly locals: AddressMap;
   readonly peers: AddressMap;
+  readonly members: AddressMap;
   readonly replicas: AddressMap;
   readonly open: BpfMap;
   readonly ended: BpfMap;
@@ -159,7 +167,8 @@ export class Tables implements Disposable {
     this.#alarm = map('alarm', 'array', 1, 4);
     this.locals = byAddress('locals', LOCALS_MAX, LOCAL);
     this.peers = byAddress('peers', PEERS_MAX, PEER);
-    this.replicas = byAddress('nat', REPLICAS_MAX, { bytes: 1, learned: 1 });
+    this.members = byAddress('members', PEERS_MAX, NO_VALUE);
+    this.replicas = byAddress('nat', REPLICAS_MAX, NO_VALUE);
     this.open = map('open', 'hash', CONNECTIONS_MAX, RECORD.bytes, KEY.bytes);
     this.ended = map('ended', 'lruHash', ENDED_MAX, RECORD.bytes, KEY.bytes);
     const maps: Maps = {
@@ -168,6 +177,7 @@ export class Tables implements Disposable {
       alarm: this.#alarm.fd,
       locals: this.locals.fd,
       peers: this.peers.fd,
+      members: this.members.fd,
       replicas: this.replicas.fd,
       open: this.open.fd,
       ended: this.ended.fd,
