@@ -153,7 +153,8 @@ export class PacketHosts implements AsyncDisposable {
     await this.#awaitPath(link.hosts[1], setup.containers.client.address);
     if (this.#settings.docker) await awaitNames(agents, shared);
     const { shortcut, fastPath, executable } = settings;
-    if (this.#settings.docker && shortcut !== false && !fastPath && executable === undefined) await awaitShortcut(agents);
+    if (this.#settings.docker && shortcut !== false && !fastPath && executable === undefined)
+      await awaitShortcut(agents);
     if (!settings.named) return setup;
 
     await agents[0].json(['network', 'create', NAMED_NETWORK]);

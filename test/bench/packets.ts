@@ -167,14 +167,20 @@ function clusterSite(name: string, { bridge }: ClusterSettings, setup: ClusterSe
     setup,
     containers,
     ownTraffic: [
-      { name: hostName, pair: setup.hosts, rivals: [NO_AGENT, ...(name === ORDINARY_ROW ? [`host with ${NO_SHORTCUT_ROW}`] : [])] },
+      {
+        name: hostName,
+        pair: setup.hosts,
+        rivals: [NO_AGENT, ...(name === ORDINARY_ROW ? [`host with ${NO_SHORTCUT_ROW}`] : [])],
+      },
       ...(OWN_CONTAINER_ROWS.includes(name) ? [ownContainer(name, setup)] : []),
     ],
   });
   const { containers, named, service } = setup;
   if (isHostRow(name)) return site();
   if (named === undefined) {
-    const rivals = [FLANNEL, PROTECTED_FLANNEL, ORDINARY_ROW, NO_SHORTCUT_ROW].filter((rival) => rival !== name);
+    const rivals = [FLANNEL, PROTECTED_FLANNEL, ORDINARY_ROW, NO_SHORTCUT_ROW].filter(
+      (rival) => rival !== name,
+    );
     return site({ name, pair: containers, rivals });
   }
   if (service !== undefined)

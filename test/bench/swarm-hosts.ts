@@ -72,7 +72,12 @@ export async function tsflannelSetup(
   await first.json(['network', 'create', NETWORK, '--timeout', '60s']);
   const { client, containers } = await runContainers(site);
   // Another container is the replica, because connections to a replica do not take the shortcut on the client's host.
-  const replica = await b.engine.runContainer('replica', ['--network', NETWORK, '--label', 'io.tsflannel.service=backend']);
+  const replica = await b.engine.runContainer('replica', [
+    '--network',
+    NETWORK,
+    '--label',
+    'io.tsflannel.service=backend',
+  ]);
   const device = path === 'direct' ? 'eth0' : 'flannel.1';
   const isRouted = async ({ host }: DockerHost, to: string): Promise<boolean> =>
     (await host.ip(`route get ${to}`)).includes(` dev ${device} `);

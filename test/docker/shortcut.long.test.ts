@@ -26,30 +26,37 @@ describe('the shortcut with real Docker', () => {
     await hosts[0]?.agent.json(['network', 'create', 'back', '--timeout', '60s']);
   });
 
-  test.each(['bridge', 'back'])('carries connections between all engines on the network %s', async (network) => {
-    const containers: DockerContainer[] = [];
-    for (const { engine } of hosts) containers.push(await engine.runContainer(network, ['--network', network]));
+  test.each(['bridge', 'back'])(
+    'carries connections between all engines on the network %s',
+    async (network) => {
+      const containers: DockerContainer[] = [];
+      for (const { engine } of hosts)
+        containers.push(await engine.runContainer(network, ['--network', network]));
 
-    for (const [place, { agent, engine }] of hosts.entries()) {
-      const next = (place + 1) % hosts.length;
-      const [from, to, peer] = [containers[place], containers[next], hosts[next]];
-      if (from === undefined || to === undefined || peer === undefined) throw new Error('a host is missing');
-      const ends = [agent, peer.agent].map(({ host }) => ({ forwarded: () => forwardedBy(host) }));
-      using echo = await eventually(`a connection from Docker ${engine.version} takes the shortcut`, async () => {
-        const opened = await Echo.open(from.namespace, to.namespace, to.address);
-        if ((await bypasses(ends, opened)).every(Boolean)) return opened;
-        opened[Symbol.dispose]();
-        return undefined;
-      });
+      for (const [place, { agent, engine }] of hosts.entries()) {
+        const next = (place + 1) % hosts.length;
+        const [from, to, peer] = [containers[place], containers[next], hosts[next]];
+        if (from === undefined || to === undefined || peer === undefined)
+          throw new Error('a host is missing');
+        const ends = [agent, peer.agent].map(({ host }) => ({ forwarded: () => forwardedBy(host) }));
+        using echo = await eventually(
+          `a connection from Docker ${engine.version} takes the shortcut`,
+          async () => {
+            const opened = await Echo.open(from.namespace, to.namespace, to.address);
+            if ((await bypasses(ends, opened)).every(Boolean)) return opened;
+            opened[Symbol.dispose]();
+            return undefined;
+          },
+        );
 
-      let hasStarted = false;
-      const starting = engine.runContainer(`${network}-2`, ['--network', network]).finally(() => {
-        hasStarted = true;
-      });
-      while (!hasStarted) expect(await echo.echoesTimes(10)).toBe(true);
-      await starting;
-      expect(await echo.echoesTimes(10)).toBe(true);
-      console.log('DBG still', engine.version, network, await bypasses(ends, echo), (await agent.status()).shortcut);
-    }
-  });
+        let hasStarted = false;
+        const starting = engine.runContainer(`${network}-2`, ['--network', network]).finally(() => {
+          hasStarted = true;
+        });
+        while (!hasStarted) expect(await echo.echoesTimes(10)).toBe(true);
+        await starting;
+        expect(await echo.echoesTimes(10)).toBe(true);
+      }
+    },
+  );
 });

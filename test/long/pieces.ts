@@ -305,7 +305,10 @@ export const PIECES: readonly Piece[] = [
     name: 'open-connections',
     description:
       'permitted connections on 31 paths while conntrack loses them, and on the shortcut of each Docker',
-    longOnly: { 'docker/open-connections': ['lab/firewall/flush'], 'docker/shortcut': ['lab/scenarios/shortcut'] },
+    longOnly: {
+      'docker/open-connections': ['lab/firewall/flush'],
+      'docker/shortcut': ['lab/scenarios/shortcut'],
+    },
     needs: ['need_lab', 'need_docker'],
   },
   {
@@ -668,7 +671,13 @@ export const PIECES: readonly Piece[] = [
   {
     name: 'no-shortcut',
     description: "Docker's main scenarios once more, with the shortcut off in every agent",
-    repeats: ['docker/isolation', 'docker/private-bridges', 'docker/real-engine', 'docker/restricted', 'docker/services'],
+    repeats: [
+      'docker/isolation',
+      'docker/private-bridges',
+      'docker/real-engine',
+      'docker/restricted',
+      'docker/services',
+    ],
     needs: ['need_lab', 'need_docker', 'need_browser'],
     env: { TSFLANNEL_TEST_SHORTCUT: '0' },
   },

@@ -7,7 +7,9 @@
  */
 import { once } from 'node:events';
 import { createServer, type Socket } from 'node:net';
+import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, describe, expect, test } from 'vitest';
+import { LEASE_MS } from '../../../src/dataplane/shortcut/layout.ts';
 import { type Ip, ipAdd, maskIp, toIp } from '../../../src/lib/net/ip.ts';
 import { becomes, eventually, until } from '../../support/eventually.ts';
 import { Agent } from '../../support/lab/agent.ts';
@@ -89,7 +91,10 @@ class World {
       ['b', b, a],
     ] as const) {
       await host.run(['sysctl', 'net.ipv4.icmp_ratemask=0']);
-      world.#taps.set(name, { tap: new PacketTap(host, 'eth0', { isBound: true }), to: await macOf(peer.host, 'eth0') });
+      world.#taps.set(name, {
+        tap: new PacketTap(host, 'eth0', { isBound: true }),
+        to: await macOf(peer.host, 'eth0'),
+      });
       world.#taps.set(`switch to ${name}`, {
         tap: new PacketTap(l2, l2.bridge),
         to: await macOf(host, 'eth0'),
@@ -157,9 +162,14 @@ class Crafted {
     this.#port = port;
   }
 
-  request(flags: number, header: Partial<IpHeader> = {}, bytes = 0, options = flags & syn ? MSS_OPTION : []): Buffer {
+  request(
+    flags: number,
+    header: Partial<IpHeader> = {},
+    bytes = 0,
+    options = flags & syn ? MSS_OPTION : [],
+  ): Buffer {
     const segment = {
- options,
+      options,
       ports: [this.#port, CRAFTED_PORT] as const,
       flags,
       sequence: flags & syn ? 100 : 101,
@@ -170,7 +180,7 @@ class Crafted {
 
   response(flags: number, header: Partial<IpHeader> = {}, bytes = 0): Buffer {
     const segment = {
- options: flags & syn ? MSS_OPTION : [],
+      options: flags & syn ? MSS_OPTION : [],
       ports: [CRAFTED_PORT, this.#port] as const,
       flags,
       sequence: flags & syn ? 500 : 501,
@@ -216,7 +226,9 @@ const ODDITIES: Readonly<Record<string, Oddity>> = {
   'the largest packet': own((flow, flags) => flow.request(flags, {}, 1_410, [])),
   'no MSS option': own((flow, flags) => flow.request(flags, {}, 0, [])),
   'a small MSS': own((flow, flags) => flow.request(flags, {}, 0, [2, 4, 2, 0])),
-  'an MSS option that is not the first': own((flow, flags) => flow.request(flags, {}, 0, [1, 1, 1, 1, ...MSS_OPTION])),
+  'an MSS option that is not the first': own((flow, flags) =>
+    flow.request(flags, {}, 0, [1, 1, 1, 1, ...MSS_OPTION]),
+  ),
   'SYN with FIN': own((flow) => flow.request(syn | fin)),
   'SYN with RST': own((flow) => flow.request(syn | rst)),
   'no flags': own((flow) => flow.request(0)),
@@ -267,15 +279,19 @@ const ODDITIES: Readonly<Record<string, Oddity>> = {
   ),
   'an ICMP error from the peer': errorFrom('b', ({ b }) => b.host.address, 'unreachable'),
   "an ICMP error from the peer's base address": errorFrom('b', ({ b }) => b.agent.tunnelAddress, 'too-big'),
+  "the server's ICMP error": (flow, flags) => [
+    ...flow.exchange(flags),
+    [flow.ends[1], icmpError({ from: flow.server, to: flow.client }, 'unreachable', flow.request(flags))],
+  ],
+};
+
+/** While the direct path fails, the rules accept a peer's addresses from any MAC. The shortcut then passes less than they do. */
+const WITH_CHECKED_MACS: Readonly<Record<string, Oddity>> = {
   "a non-member's ICMP error with the peer's base address": errorFrom(
     'switch to a',
     ({ b }) => b.agent.tunnelAddress,
     'too-big',
   ),
-  "the server's ICMP error": (flow, flags) => [
-    ...flow.exchange(flags),
-    [flow.ends[1], icmpError({ from: flow.server, to: flow.client }, 'unreachable', flow.request(flags))],
-  ],
 };
 
 describe('with and without the shortcut', () => {
@@ -300,6 +316,17 @@ describe('with and without the shortcut', () => {
           routesBy(a, boxes[server].address, fromA),
           routesBy(b, boxes[client].address, fromB),
         ]);
+      for (const [{ host, agent }, device] of [
+        [a, fromA],
+        [b, fromB],
+      ] as const) {
+        if (!agent.program.running) continue;
+        const clamps = async (): Promise<boolean> =>
+          (await host.run(['nft', 'list table ip tsflannel-networks'])).includes('maxseg');
+        await becomes('the clamp', clamps, device === 'flannel.1');
+        // The shortcut follows the rules with its next renewal.
+        await delay(LEASE_MS);
+      }
     });
 
   /** Opens crafted connections until one takes the shortcut. Returns its port. */
@@ -309,7 +336,7 @@ describe('with and without the shortcut', () => {
       const [, missed] = await onBoth(async (world) => {
         const flow = new Crafted(world, network, port);
         const count = (): number[] => hosts.map((name) => world[name].forwarded());
-const before = count();
+        const before = count();
         await world.send(flow.ends, ...flow.exchange(syn, syn | ack, ack));
         return count().some((after, place) => after - (before[place] ?? 0) > 3);
       });
@@ -318,9 +345,13 @@ const before = count();
   }
 
   /** Sends each oddity as the first packet and amid a connection, and then ends the connection as usual. */
-  async function compareOddities(network: keyof typeof ENDS, hosts: readonly ('a' | 'b')[]): Promise<void> {
+  async function compareOddities(
+    network: keyof typeof ENDS,
+    hosts: readonly ('a' | 'b')[],
+    oddities = ODDITIES,
+  ): Promise<void> {
     let delivered = 0;
-    for (const [name, oddity] of Object.entries(ODDITIES)) {
+    for (const [name, oddity] of Object.entries(oddities)) {
       const openPort = await openCrafted(network, hosts);
       for (const [port, flags] of [
         [openPort, ack | psh],
@@ -404,7 +435,7 @@ const before = count();
     'the same packets arrive on a %s network, directly',
     async (network) => {
       await takes('eth0');
-      await compareOddities(network, ['a', 'b']);
+      await compareOddities(network, ['a', 'b'], { ...ODDITIES, ...WITH_CHECKED_MACS });
     },
   );
 
@@ -423,6 +454,8 @@ const before = count();
     await takes('flannel.1', 'eth0');
     for (const network of ['shared', 'named'] as const) await compareOddities(network, ['a']);
     for (const heal of heals) await heal();
+    // A path that has failed twice is not used again for minutes.
+    await onBoth(({ a }) => a.agent.restart());
   });
 
   test('the same packets arrive with one end on 2.0.0', async () => {

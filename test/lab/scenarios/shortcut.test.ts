@@ -27,9 +27,7 @@ describe('the shortcut', () => {
 
   /** The entry of an open connection to this server, in the client's direction. */
   const established = ([client, server]: typeof shared, port: number): RegExp[] => [
-    new RegExp(
-      ` ESTABLISHED src=${client.address} dst=${server.address} sport=\\d+ dport=${port} src=`,
-    ),
+    new RegExp(` ESTABLISHED src=${client.address} dst=${server.address} sport=\\d+ dport=${port} src=`),
   ];
 
   test.each(['shared', 'named'] as const)(

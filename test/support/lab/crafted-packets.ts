@@ -69,7 +69,14 @@ function ipv6Packet(header: IpHeader, protocol: number, payload: Uint8Array): Bu
 export function tcpPacket(header: IpHeader, segment: Segment, data: Uint8Array): Buffer {
   const { ports, sequence, acknowledged, flags, options = [] } = segment;
   const offset = (5 + options.length / 4) << 4;
-  const fields = [...ports.flatMap(u16), ...u32(sequence), ...u32(acknowledged), offset, flags, ...u16(0xffff)];
+  const fields = [
+    ...ports.flatMap(u16),
+    ...u32(sequence),
+    ...u32(acknowledged),
+    offset,
+    flags,
+    ...u16(0xffff),
+  ];
   return withChecksum(header, PROTOCOL.tcp, [...fields, 0, 0, 0, 0, ...options], 16, data);
 }
 

@@ -145,7 +145,8 @@ function procNet({ netns }: Namespace, file: string): string {
 }
 
 /** For each host, whether the connection's packets bypass its IP stack. Rejects if an echo is lost. */
-export async function bypasses(hosts: readonly Pick<ShortcutHost, 'forwarded'>[],
+export async function bypasses(
+  hosts: readonly Pick<ShortcutHost, 'forwarded'>[],
   echo: Pick<Echo, 'echoesTimes'>,
 ): Promise<readonly boolean[]> {
   const before = hosts.map((host) => host.forwarded());

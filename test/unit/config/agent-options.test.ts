@@ -1,4 +1,4 @@
-import { stat, writeFile } from 'node:fs/promises';
+import { readFile, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
@@ -56,6 +56,7 @@ it('agent options have the documented defaults', () => {
     adoptFlannel: false,
     fastPath: null,
     relay: true,
+    shortcut: true,
   });
 });
 
@@ -82,6 +83,7 @@ it('every agent option is parsed', () => {
     'adopt-flannel': ['true'],
     'fast-path': ['true'],
     relay: ['false'],
+    shortcut: ['false'],
   };
   expect(Object.keys(given).sort()).toEqual([...AGENT_OPTION_NAMES].sort());
   expect(options(given)).toEqual({
@@ -106,6 +108,7 @@ it('every agent option is parsed', () => {
     adoptFlannel: true,
     fastPath: true,
     relay: false,
+    shortcut: false,
   });
 });
 
@@ -186,6 +189,12 @@ describe('stored agent options', () => {
     expect(options).toEqual(orThrow(resolveAgentOptions({ ...sources, stored: {} })).options);
     await writeAgentOptions(path, raw);
     expect(await readAgentOptions(path)).toEqual({ later: ['1'], port: ['7001'] });
+  });
+  it('have --shortcut outside agent.json, where 2.0.0 would reject it', async () => {
+    const path = join(temporaryDirectory(), 'agent.json');
+    await writeAgentOptions(path, { port: ['7000'], shortcut: ['false'] });
+    expect(await readAgentOptions(path)).toEqual({ port: ['7000'], shortcut: ['false'] });
+    expect(await readFile(path, 'utf8')).not.toContain('shortcut');
   });
   it('are empty if their file is missing, and give an error if it is corrupt', async () => {
     const path = join(temporaryDirectory(), 'agent.json');

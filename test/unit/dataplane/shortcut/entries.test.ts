@@ -27,7 +27,12 @@ const route = (dst: string, changes: Partial<RouteMessage>): RouteMessage => ({
 
 const SLICE = toCidr('10.5.2.0/24');
 const DIRECT = { subnet: SLICE, iface: 'eth0', mac: MAC };
-const PEER_OF_NETWORK = { slice: SLICE, subnet: SLICE, clampMtu: null, sources: [DIRECT, { subnet: SLICE, iface: 'flannel.1', mac: null }] };
+const PEER_OF_NETWORK = {
+  slice: SLICE,
+  subnet: SLICE,
+  clampMtu: null,
+  sources: [DIRECT, { subnet: SLICE, iface: 'flannel.1', mac: null }],
+};
 const NETWORK: ShortcutNetwork = {
   ...{ bridge: 'docker0', range: toCidr('10.5.0.0/16'), local: toCidr('10.5.1.0/24') },
   ...{ isShared: true, options: {}, peers: [PEER_OF_NETWORK] },
@@ -41,12 +46,24 @@ const FACTS: HostFacts = {
     route(SLICE, { index: indexOf('eth0'), gateway: toIp('192.0.2.12'), protocol: ROUTE_PROTOCOL }),
   ],
 };
-const withRoute = (dst: string, changes: Partial<RouteMessage>): HostFacts => ({ ...FACTS, routes: [...FACTS.routes, route(dst, changes)] });
-const without = (name: string): HostFacts => ({ ...FACTS, attached: FACTS.attached.difference(new Set([name])) });
+const withRoute = (dst: string, changes: Partial<RouteMessage>): HostFacts => ({
+  ...FACTS,
+  routes: [...FACTS.routes, route(dst, changes)],
+});
+const without = (name: string): HostFacts => ({
+  ...FACTS,
+  attached: FACTS.attached.difference(new Set([name])),
+});
 
 describe('a local address', () => {
   const addresses = (facts: HostFacts, ports = ['veth1'], network = NETWORK): readonly string[] => {
-    const found = ports.map((name) => ({ index: indexOf(name), name, bridge: MASTERS[name] ?? '', pid: 7, isHairpin: false }));
+    const found = ports.map((name) => ({
+      index: indexOf(name),
+      name,
+      bridge: MASTERS[name] ?? '',
+      pid: 7,
+      isHairpin: false,
+    }));
     const container = { address: toIp('10.5.1.2'), id: 'web', pid: 7, acceptsConnections: true };
     return [...localEntries(network, [container], new Map([[7, found]]), facts).keys()];
   };
@@ -63,7 +80,10 @@ describe('a local address', () => {
   test.each([
     ['its port lacks the program', without('veth1')],
     ['a route bans it', withRoute('10.5.1.2/32', { type: RTN_BLACKHOLE })],
-    ['a route leads it to another container', withRoute('10.5.1.2/32', { index: indexOf('docker0'), gateway: toIp('10.5.1.3') })],
+    [
+      'a route leads it to another container',
+      withRoute('10.5.1.2/32', { index: indexOf('docker0'), gateway: toIp('10.5.1.3') }),
+    ],
   ])('gets no entry if %s', (_, facts) => {
     expect(addresses(facts)).toEqual([]);
   });
@@ -77,7 +97,10 @@ describe("a peer's subnet", () => {
   test.each([
     ['a route bans one of its addresses', withRoute('10.5.2.7/32', { type: RTN_BLACKHOLE })],
     ['a foreign route has the same destination', withRoute(SLICE, { index: indexOf('eth0') })],
-    ['this host has one of its addresses', withRoute('10.5.2.7/32', { table: RT_TABLE.local, type: RTN.local })],
+    [
+      'this host has one of its addresses',
+      withRoute('10.5.2.7/32', { table: RT_TABLE.local, type: RTN.local }),
+    ],
     ['its packets may arrive by an interface without the program', without('flannel.1')],
   ])('gets no entry if %s', (_, facts) => {
     expect(peerEntries(NETWORK, facts).size).toBe(0);
