@@ -11,7 +11,9 @@ export const UNKNOWN_TARGET = '-j (nft)';
 const STATES = ['invalid', 'new', 'related', 'established', 'untracked'];
 const ADDRESS = '[\\da-f:][\\da-f.:/]+';
 
-const COUNTER_OR_COMMENT = / counter( packets \d+ bytes \d+)?(?= |$)| comment "[^"]*"/g;
+const COUNTS_OR_COMMENT = /(?<= counter) packets \d+ bytes \d+| comment "[^"]*"/g;
+/** Matches a counter, unless it also counts packets that a following condition excludes. */
+const COUNTER = / counter(?= |$)(?! (?:ip6? [sd]addr|[io]if|(?:tcp|udp) dport))/g;
 const VERDICT = / (?:(accept|drop|return|reject)(?: with [\w -]+)?|(jump|goto) ([\w.-]+))$/;
 /** The statements after which a packet goes on to the next rule. */
 const PASSES_ON = / (log|notrack|set)( |$)/;
@@ -46,7 +48,7 @@ function match(key: string, value: string, spell: Match['spell']): Match {
 }
 
 export function asIptablesRule(chain: string, nftRule: string): string {
-  const statements = ` ${nftRule}`.replace(/ +/g, ' ').replace(COUNTER_OR_COMMENT, '');
+  const statements = ` ${nftRule}`.replace(/ +/g, ' ').replace(COUNTS_OR_COMMENT, '').replace(COUNTER, '');
   const { options, rest } = takeMatches(statements.replace(VERDICT, ''));
   const unknown = rest === '' ? '' : `-m nft --nft ${JSON.stringify(rest.trim())}`;
   return [`-A ${chain}`, ...options, unknown, targetOf(statements, rest)].filter(Boolean).join(' ');

@@ -2,7 +2,8 @@
  * Finds the native nftables rules that iptables-nft prints wrongly and without a warning. Its output does not reveal
  * the errors, so this module reads the rules' expressions from the kernel. iptables-nft leaves out sets, maps, most
  * fields of TCP and UDP, and the index of a deleted interface. It prints `<` and `>` on addresses, and any comparison
- * of ICMP's type, as equality, and keeps only the last test of a field. Up to 1.8.7 it also leaves out native tests of
+ * of ICMP's type, as equality, and keeps only the last test of a field. It prints addresses, interfaces and the protocol first,
+ * even if a counter or a limit precedes them. Up to 1.8.7 it also leaves out native tests of
  * ports, marks and all other fields but addresses, interfaces and the protocol. Those versions write such tests as
  * xtables extensions, so a native test comes from another program.
  */
@@ -26,6 +27,8 @@ const HEADER = { network: 1, transport: 2 } as const;
 /** The keys iif and oif, which iptables itself never uses. */
 const INDEX_KEYS = [4, 5];
 const META_FIELDS: Readonly<Record<number, string>> = { 6: 'iifname', 7: 'oifname', 16: 'l4proto' };
+/** The expressions that act on every packet that gets to them. */
+const STATEMENTS = ['counter', 'limit', 'log'];
 /** The key that `-j TRACE` sets. */
 const TRACE_KEY = 12;
 /** The offsets of both addresses, the protocol and IPv4's fragment offset. */
@@ -86,6 +89,7 @@ export class MisprintedRules {
 
 function isMisprinted(expressions: Buffer, family: Family, isOld: boolean): boolean {
   const tested: string[] = [];
+  let hasActed = false;
   /** The transport header field that the rule loaded last; undefined if the last load was of any other field. */
   let transport: (typeof TRANSPORT_FIELDS)[string] | undefined;
 
@@ -94,6 +98,7 @@ function isMisprinted(expressions: Buffer, family: Family, isOld: boolean): bool
     const number = (type: number): number =>
       nested(expressions, at, [NFTA_EXPR.data, type])?.readUInt32BE() ?? 0;
 
+    hasActed ||= STATEMENTS.includes(name);
     if (name === 'lookup') return true;
     if (name === 'bitwise' && transport !== undefined && transport !== 'flags') return true;
     if (name === 'cmp' && transport !== 'port') {
@@ -106,6 +111,8 @@ function isMisprinted(expressions: Buffer, family: Family, isOld: boolean): bool
 
       transport = undefined;
       const field = META_FIELDS[key];
+      if (field !== undefined && hasActed) return true;
+      hasActed ||= key === TRACE_KEY;
       if (field !== undefined) tested.push(field);
       else if (isOld && key !== TRACE_KEY) return true;
     }
@@ -114,7 +121,7 @@ function isMisprinted(expressions: Buffer, family: Family, isOld: boolean): bool
       const offset = number(NFTA_PAYLOAD.offset);
       const place = `${offset}+${number(NFTA_PAYLOAD.length)}`;
       transport = base === HEADER.transport ? TRANSPORT_FIELDS[place] : undefined;
-      if (base !== HEADER.network && transport === undefined) return true;
+      if (base === HEADER.network ? hasActed : transport === undefined) return true;
       if (isOld && !(base === HEADER.network && BASIC_OFFSETS[family].includes(offset))) return true;
       tested.push(`${base} ${offset}`);
     }
