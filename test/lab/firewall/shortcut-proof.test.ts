@@ -261,6 +261,12 @@ describe('besides rules', () => {
       'iptables-nft -D FORWARD 1',
       /FORWARD/,
     ],
+    ...['counter', 'limit rate 1/second', 'log group 3'].map((statement): [string, string, RegExp] => [
+      `nft insert rule ip filter FORWARD ${statement} ip daddr 203.0.113.1 drop`,
+      'iptables-nft -D FORWARD 1',
+      /FORWARD/,
+    ]),
+    ['nft add table inet tsflannel', 'nft delete table inet tsflannel', /table inet tsflannel/],
     ['nft add table ip kube-proxy', 'nft delete table ip kube-proxy', /kube-proxy/],
   ])('fails after "%s", until that is undone', async (change, undo, reason) => {
     await shell(host, change.replaceAll('VETH', veth));

@@ -7,13 +7,16 @@ import { existsSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
 import { TsflannelError } from '../../../lib/errors.ts';
 import { KUBE_PROXY_TABLE } from '../../../linux/firewall/kube-proxy.ts';
+import { isOwnTable } from '../../../linux/firewall/nft/nft-description.ts';
 import type { NftTables } from '../../../linux/firewall/nft/nft-tables.ts';
+import { familyOf } from '../../../linux/firewall/read/nft-lister.ts';
 import type { RulesReader } from '../../../linux/firewall/read/rules-reader.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
 import { isLargeNat } from '../../../linux/firewall/table-index.ts';
 import { KernelError } from '../../../linux/kernel.ts';
 import { RTNLGRP } from '../../../linux/netlink/constants.ts';
 import { filtersOf, QDISCS, RTNLGRP_TC } from '../../../linux/netlink/devices/traffic-control.ts';
+import type { TableInfo } from '../../../linux/netlink/firewall/nftables.ts';
 import { NetlinkHandle } from '../../../linux/netlink/handle.ts';
 import { openIpsecEvents, readIpsecSelectors } from '../../../linux/netlink/routing/ipsec-policies.ts';
 import { RTNLGRP_IPV4_NETCONF } from '../../../linux/netlink/routing/setting-events.ts';
@@ -143,13 +146,23 @@ export class Proof implements Disposable {
 
     const checked = { scope, generation: ruleChanges.generation() };
     if (isDeepStrictEqual(checked, this.#provenRules)) return null;
-    // A `Ruleset` may lack the chains of these tables, or their latest changes.
-    const large = ruleChanges.tables().find((table) => table.name === KUBE_PROXY_TABLE || isLargeNat(table));
-    if (large !== undefined) return `the nftables table ${large.name} is too large to check`;
-    const objection = ruleObjection(await rulesReader.read(4), scope);
+    const objection =
+      firstObjection(ruleChanges.tables(), (table) => this.#unlistedObjection(table)) ??
+      ruleObjection(await rulesReader.read(4), scope);
     if (objection !== null) return objection;
     if (!(await tables.areIntact()) || !(await urgentTables.areIntact())) return NOT_IN_PLACE;
     this.#provenRules = checked;
     return null;
+  }
+
+  /** Objects to a table whose chains, or whose latest changes, a `Ruleset` may lack. */
+  #unlistedObjection(table: TableInfo): Objection {
+    const { tables, urgentTables } = this.#resources;
+    const { name } = table;
+    const family = familyOf(table);
+    if (name === KUBE_PROXY_TABLE || isLargeNat(table))
+      return `the nftables table ${family} ${name} is too large to check`;
+    const isStray = isOwnTable(name) && !tables.wants(family, name) && !urgentTables.wants(family, name);
+    return isStray ? `the agent does not maintain the nftables table ${family} ${name}` : null;
   }
 }

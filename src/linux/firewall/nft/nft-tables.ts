@@ -221,19 +221,22 @@ export class NftTables {
     return (await check()) || (await this.#enqueue(check));
   }
 
+  /** Whether a claim wants this table. */
+  wants(family: TableFamily, name: string): boolean {
+    return this.#claims.some(
+      (claim) => claim.name === name && claim.choices[0]?.some((one) => one.family === family),
+    );
+  }
+
   /** Removes the tables of tsflannel that no claim wants, except those named `kept`. Throws TsflannelError. */
   removeUnwanted(...kept: readonly TableName[]): Promise<void> {
     return this.#enqueue(async () => {
       const present = await listTables(this.#exec);
-      const isWanted = (family: TableFamily, name: TableName): boolean =>
-        this.#claims.some(
-          (claim) => claim.name === name && claim.choices[0]?.some((one) => one.family === family),
-        );
       const dropIfPresent = (family: TableFamily, name: string): string =>
         present.includes(`${family} ${name}`) ? dropTable(family, name) : '';
       let script = '';
       for (const name of TABLE_NAMES.filter((each) => !kept.includes(each))) {
-        for (const family of TABLE_FAMILIES.filter((each) => !isWanted(each, name)))
+        for (const family of TABLE_FAMILIES.filter((each) => !this.wants(each, name)))
           script += dropIfPresent(family, name) + dropIfPresent(family, spareName(name));
       }
       if (script !== '') await runNft(this.#exec, script);
