@@ -8,7 +8,7 @@
 import { once } from 'node:events';
 import { createServer, type Socket } from 'node:net';
 import { setTimeout as delay } from 'node:timers/promises';
-import { afterAll, describe, expect, test } from 'vitest';
+import { afterAll, describe, expect, onTestFinished, test } from 'vitest';
 import { LEASE_MS } from '../../../src/dataplane/shortcut/layout.ts';
 import { type Ip, ipAdd, maskIp, toIp } from '../../../src/lib/net/ip.ts';
 import { becomes, eventually, until } from '../../support/eventually.ts';
@@ -454,7 +454,7 @@ describe('with and without the shortcut', () => {
     await takes('flannel.1', 'eth0');
     for (const network of ['shared', 'named'] as const) await compareOddities(network, ['a']);
     for (const heal of heals) await heal();
-    // A path that has failed twice is not used again for minutes.
+    // A restart shortens the wait before a path that has failed twice is used again.
     await onBoth(({ a }) => a.agent.restart());
   });
 
@@ -492,6 +492,9 @@ describe('with and without the shortcut', () => {
       const { a, b, boxes } = world;
       const first = await b.run({ number: 20 });
       await warmUp(world, boxes.client, first, 'a', 'b');
+      await until('the address is bound', async () =>
+        (await b.host.run(['nft', 'list table bridge tsflannel-policy'])).includes(first.address),
+      );
       await first.ip('link delete eth0');
       const link = { address: `${first.address}/24`, gateway: b.agent.gateway, mtu: 1450 };
       const unknown = await lab.container(`${b.host.name}x`, b.host, link);
@@ -503,6 +506,7 @@ describe('with and without the shortcut', () => {
 
       // A frozen agent confirms no release.
       a.agent.program.kill('SIGSTOP');
+      onTestFinished(() => a.agent.program.kill('SIGCONT'));
       await b.remove(first);
       const next = await b.run({ number: 20 });
       using _next = await serve(next, 7000);
@@ -511,7 +515,7 @@ describe('with and without the shortcut', () => {
       );
       await warmUp(world, next, boxes.client, 'b');
       await until(
-        'the address is bound',
+        'the address is bound again',
         async () => (await attempt(boxes.client, next.address, 7000, BLOCKED_MS)) !== 'no response',
       );
       const toHeld = await attempt(boxes.client, next.address, 7000);

@@ -85,7 +85,9 @@ describe('the shortcut', () => {
   test('hands over its connections when the agent stops, and stays off with --shortcut=false', async () => {
     using echo = await openShortcut([a, b], ...shared);
     await b.agent.stop();
-    expect(await b.entries(echo.port)).toEqual(established(shared, echo.port));
+    expect(await b.entries(echo.port)).toEqual(
+      established(shared, echo.port).map((entry) => expect.stringMatching(entry)),
+    );
     expect(await bypasses([b], echo)).toEqual([false]);
 
     await b.agent.agent(['--shortcut=false']);

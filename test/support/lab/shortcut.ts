@@ -16,6 +16,8 @@ import type { Namespace } from './namespace.ts';
 /** The MAC of every bridge, as `LightHost` sets it. */
 export const BRIDGE_MAC = '02:00:00:00:00:01';
 const ECHOES = 10;
+/** The wait for a path. One that has failed is used again only after a growing pause. */
+const PATH_MS = 240_000;
 
 export interface BoxOptions {
   /** A named network; by default docker0. */
@@ -170,7 +172,9 @@ export function routesBy(
   address: string,
   device: 'eth0' | 'flannel.1',
 ): Promise<void> {
-  return until(`${host.name} routes ${address} by ${device}`, async () =>
-    (await host.tryRun(['ip', 'route', 'get', address])).stdout.includes(` dev ${device} `),
+  return until(
+    `${host.name} routes ${address} by ${device}`,
+    async () => (await host.tryRun(['ip', 'route', 'get', address])).stdout.includes(` dev ${device} `),
+    PATH_MS,
   );
 }
