@@ -198,8 +198,11 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     await isDiagnosed('db:81', /^port-closed: .* on c .* port 81/, () =>
       request(proxy.namespace, db.address, 81),
     );
+    // The shortcut records a refusal in its own map. It leaves a connection to a replica to the rules.
+    const replica = (await host('b').engine.container('shop-api-1')).address;
+    await request(proxy.namespace, replica, 81);
     const record = await host('a').shell('nft list set ip tsflannel-networks tsf-refusals');
-    expect(record).toContain(`${proxy.address} . ${db.address} . 81`);
+    expect(record).toContain(`${proxy.address} . ${replica} . 81`);
     await shell('docker pause db');
     await whySays(host('a').agent, 'db', 'container-paused: db on c is paused.');
     await shell('docker kill db');

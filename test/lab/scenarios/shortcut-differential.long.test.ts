@@ -477,6 +477,7 @@ describe('with and without the shortcut', () => {
       await until('the rules clamp', async () =>
         (await a.host.run(['nft', 'list table ip tsflannel'])).includes('maxseg size set 1260'),
       );
+      await delay(LEASE_MS);
       using echo = await openShortcut(world.shortcutHosts('a'), boxes.client, boxes.server);
       const sizeIn = async (box: Container, end: string): Promise<string | undefined> =>
         / mss:(\d+)/.exec(await box.run(['ss', '-tinH', end, '=', `:${echo.port}`]))?.[1];
