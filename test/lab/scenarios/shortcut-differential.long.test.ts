@@ -631,7 +631,11 @@ describe('with and without the shortcut', () => {
       const targets: (readonly [string, number])[] = [[server.address, 7003]];
       // The first connection is older than the service, so it begins on the shortcut.
       const addService = async (): Promise<void> => {
-        await b.engine.runReplica('api', 'back', server.address);
+        const Labels = { 'io.tsflannel.service': 'api' };
+        b.engine.containers = b.engine.containers.map((each) =>
+          each.address === server.address ? { ...each, Id: 'replica', Labels } : each,
+        );
+        b.engine.emit({ Type: 'container', Action: 'start' });
         const service = await eventually('the service is balanced', async () => {
           const table = await a.host.run(['nft', 'list table ip tsflannel-services']);
           return /chain tsf-to-(\S+) \{\s+dnat /.exec(table)?.[1]?.replaceAll('-', '.');
