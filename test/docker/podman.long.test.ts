@@ -152,13 +152,19 @@ describe.each([
     ]);
   });
 
-  test('a container on that network reaches a remote one only once it is on the shared network too', async () => {
+  test('a container on that network and a remote one reach each other only once it is on the shared network too', async () => {
     await runOnPodman('p-both', 'local', '--cap-add=NET_ADMIN');
     const gateway = addressOf('p-both').replace(/\d+$/, '1');
     await podman('exec', 'p-both', 'busybox', 'ip', 'route', 'add', addressOf('d-cache'), 'via', gateway);
     expect(await connect('p-both', addressOf('d-cache'))).toBe('');
     await podman('network', 'connect', 'tsflannel', 'p-both');
     await reaches('p-both', addressOf('d-cache'), 'd-cache');
+    const shared = await podman(
+      'inspect',
+      '--format={{.NetworkSettings.Networks.tsflannel.IPAddress}}',
+      'p-both',
+    );
+    await reaches('d-cache', shared.trim(), 'p-both');
     await podman('rm', '--force', '--time=0', 'p-both');
   });
 
