@@ -76,6 +76,7 @@ export function hasServerReturned(
   nowMs: number,
 ): boolean {
   if (ip === null || server?.state !== 'running') return false;
-  if (outcome === 'refused') return listensAt(listeners ?? [], ip, port);
+  // A host whose agent is stopped cannot show its listeners, and the working connection is then the only evidence.
+  if (outcome === 'refused') return listeners === undefined ? server.stale : listensAt(listeners, ip, port);
   return Date.parse(server.startedAt ?? '') > nowMs - (ageSeconds ?? 0) * 1_000;
 }

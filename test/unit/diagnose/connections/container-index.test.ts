@@ -330,3 +330,9 @@ test.for([
     );
   },
 );
+
+test("a refusal beside a working connection does not return when the server's agent stops", () => {
+  const failure = { server: toIp('10.6.2.2'), port: 80, outcome: 'refused', ageSeconds: 10 } as const;
+  expect(hasServerReturned(failure, db({ stale: true }), undefined, Date.now())).toBe(true);
+  expect(hasServerReturned(failure, db(), undefined, Date.now())).toBe(false);
+});
