@@ -66,6 +66,7 @@ export const IFLA = {
   ifalias: 20,
   extMask: 29,
   linkNamespace: 37,
+  xdp: 43,
 } as const;
 export const RTEXT_FILTER = { skipStats: 0x8 } as const;
 export const IFLA_INFO = { kind: 1, data: 2, slaveData: 5 } as const;

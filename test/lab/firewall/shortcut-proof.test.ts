@@ -167,6 +167,37 @@ async function startTcxProgram(on: Host, iface: string) {
   return program;
 }
 
+/** Starts a process that attaches a generic XDP program, which passes all packets, to an interface by a bpf_link. */
+async function startXdpProgram(on: Host, iface: string) {
+  const script = `
+    const { default: koffi } = await import('${import.meta.resolve('koffi')}');
+    const syscalls = '${new URL('../../../src/linux/syscalls', import.meta.url)}';
+    const { assemble, exit, set } = await import(syscalls + '/ebpf-assembler.ts');
+    const { interfaceIndex } = await import(syscalls + '/libc.ts');
+    const bpf = (command, fields, values) => {
+      const type = koffi.struct(fields);
+      const call = koffi.load(null).func('syscall', 'long', ['long', 'long', koffi.pointer(type), 'long']);
+      return call(process.arch === 'arm64' ? 280 : 321, command, values, koffi.sizeof(type));
+    };
+    const code = assemble([set('r0', 2), exit]);
+    const program = bpf(
+      5,
+      { type: 'int', count: 'int', code: 'uint8_t *', license: 'str' },
+      { type: 6, count: code.length / 8, code, license: 'Apache-2.0' },
+    );
+    const link = bpf(
+      28,
+      { program: 'int', target: 'int', type: 'int', flags: 'int' },
+      { program, target: interfaceIndex('${iface}'), type: 37, flags: 2 },
+    );
+    if (link < 0) throw new Error('program ' + program + ', errno ' + koffi.errno());
+    console.log('attached');
+    setInterval(() => undefined, 1_000);`;
+  const program = on.start([process.execPath, '--input-type=module', '--eval', script]);
+  await program.line(/attached/);
+  return program;
+}
+
 test.each(DOCKER_RULES)("holds beside Docker $name, ufw and Debian's nftables.conf", async (docker) => {
   await boot(docker);
   expect(await proof.objection(SCOPE)).toBeNull();
@@ -313,6 +344,15 @@ describe('besides rules', () => {
     await objects(`${iface} has a foreign tcx program`);
     await program.stop();
     await objects(null);
+  });
+
+  test('fails while the bridge has an XDP program, but not for one on a card, which runs first', async () => {
+    const onCard = await startXdpProgram(host, 'eth0');
+    const onBridge = await startXdpProgram(host, 'docker0');
+    await objects('docker0 has an XDP program');
+    await onBridge.stop();
+    await objects(null);
+    await onCard.stop();
   });
 
   test('fails for a network with icc=false', async () => {

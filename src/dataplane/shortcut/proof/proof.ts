@@ -16,6 +16,7 @@ import { isLargeNat } from '../../../linux/firewall/table-index.ts';
 import { KernelError } from '../../../linux/kernel.ts';
 import { RTNLGRP } from '../../../linux/netlink/constants.ts';
 import { filtersOf, QDISCS, RTNLGRP_TC } from '../../../linux/netlink/devices/traffic-control.ts';
+import { BRIDGES_WITH_XDP } from '../../../linux/netlink/devices/xdp.ts';
 import type { TableInfo } from '../../../linux/netlink/firewall/nftables.ts';
 import { NetlinkHandle } from '../../../linux/netlink/handle.ts';
 import { openIpsecEvents, readIpsecSelectors } from '../../../linux/netlink/routing/ipsec-policies.ts';
@@ -29,7 +30,7 @@ import { ruleObjection } from './firewall-rules.ts';
 import { captureObjection, FILTER_QDISCS, factObjection, type Hop, hopsOf } from './host-facts.ts';
 import { firstObjection, type Objection, type ProofScope } from './scope.ts';
 
-/** How often captures, tcx programs and `TCP_LOOSE` are checked. With a lease, they end the shortcut within a second. */
+/** How often captures, eBPF programs and `TCP_LOOSE` are checked. With a lease, they end the shortcut within a second. */
 const POLL_MS = 400;
 const EVENT_GROUPS = [RTNLGRP.link, RTNLGRP.ipv4Rule, RTNLGRP_TC, RTNLGRP_IPV4_NETCONF];
 /** Without this setting, conntrack would not pick up the connections of an agent that was killed. */
@@ -109,6 +110,7 @@ export class Proof implements Disposable {
       firstObjection(hops, ({ link: { index, name }, sides }) =>
         sides.some((side) => hasForeignPrograms(index, side)) ? `${name} has a foreign tcx program` : null,
       ) ??
+      (await this.#xdpObjection(hops)) ??
       (await this.#unlessOn(TCP_LOOSE));
     if (polled === null) host.pollAtMs = nowMs + POLL_MS;
     return polled;
@@ -129,6 +131,13 @@ export class Proof implements Disposable {
           objection ??= `${link.name} has tc filters`;
     }
     return { hops, objection };
+  }
+
+  /** Only a bridge's program would miss packets. On a veth or a card, XDP runs before the shortcut. */
+  async #xdpObjection(hops: readonly Hop[]): Promise<Objection> {
+    const indexes = await this.#netlink.list(BRIDGES_WITH_XDP);
+    const hop = hops.find(({ link, role }) => role === 'bridge' && indexes.includes(link.index));
+    return hop === undefined ? null : `${hop.link.name} has an XDP program`;
   }
 
   async #unlessOn(sysctl: string): Promise<Objection> {
