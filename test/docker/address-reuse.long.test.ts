@@ -360,15 +360,12 @@ describe.each(VARIANTS)('on the networks shop and $shared, with Docker $engine.v
   });
 
   test('a rollback and an upgrade lose no request while jobs run and a replica is redeployed', async () => {
-    const labels = ['project=shop', 'service=front', 'container-number=1', 'oneoff=False']
-      .map((label) => `com.docker.compose.${label}`)
-      .concat('io.tsflannel.service=front');
     const options = [
       '--name=replica',
       '--network=shop',
-      '--health-cmd=wget -qO- 127.0.0.1',
+      '--health-cmd=busybox wget -qO- 127.0.0.1',
       '--health-interval=200ms',
-      ...labels.map((label) => `--label=${label}`),
+      '--label=io.tsflannel.service=front',
     ];
     // The replica ignores the signal, so it serves until the end of its stop timeout.
     const deploy = async (): Promise<void> => {
