@@ -92,8 +92,8 @@ export function stdoutOf(argv: readonly string[], { code, stdout, stderr }: Exec
       `${argv.join(' ')} failed with exit code ${code}: ${firstLine(stderr)}.`,
       stderr.includes('Operation not permitted') && isInUserNamespace()
         ? USER_NAMESPACE_ADVICE
-        : 'Check that nft is 1.0.2 or later, that the kernel has nf_tables with NAT and ' +
-            'conntrack, and that no other tool holds the firewall lock.',
+        : 'Check that nft is 1.0.2 or later, that the kernel has nf_tables with NAT, conntrack ' +
+            'and nft_hash, and that no other tool holds the firewall lock.',
     ),
   );
 }
