@@ -95,7 +95,7 @@ export function peerEntries({ local, peers }: ShortcutNetwork, facts: HostFacts)
 
 /** Null if the peer's packets may arrive by an interface without the program, so that conntrack would see one direction. */
 function peerValue(
-  { slice, subnet, sources, clampMtu }: ShortcutPeer,
+  { slice, sources, clampMtu }: ShortcutPeer,
   route: RouteMessage,
   gateway: Ip,
   exit: Link,
@@ -107,7 +107,6 @@ function peerValue(
   value.set(ipToBytes(cidrBase(slice)), PEER.address);
   value.writeUInt32LE(exit.index, PEER.interfaceIndex);
   value.set(ipToBytes(gateway), PEER.gateway);
-  value.set(ipToBytes(cidrBase(subnet)), PEER.hostBase);
   value.writeUInt32LE(Math.min(exit.mtu, route.mtu ?? exit.mtu), PEER.mtu);
   value.writeUInt32LE(clampMtu === null ? 0 : clampMtu - TCP_IP_HEADER_BYTES, PEER.mss);
   // The rules record the MACs of a watched source, so they have to see its packets.

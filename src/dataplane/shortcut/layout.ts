@@ -9,7 +9,7 @@ export const CONNECTIONS_MAX = 3_000;
 export const ENDED_MAX = 16_384;
 /** How long the late packets of an ended connection are forwarded, which is conntrack's time for TIME_WAIT. */
 export const ENDED_MS = 120_000;
-/** The most local addresses, and the most subnets and slices of peers, as well as hosts' addresses. The others take the ordinary path. */
+/** The most local addresses, and the most subnets and slices of peers. The others take the ordinary path. */
 export const LOCALS_MAX = 4_096;
 export const PEERS_MAX = 16_384;
 /** The most replicas of services. With more, named networks do not get the shortcut. */
@@ -42,16 +42,14 @@ export const LOCAL = {
 export const SOURCE = { interfaceIndex: 0, mac: 4, isAnyMac: 10, bytes: 12 } as const;
 
 /**
- * A peer's subnet or slice, whose base address is also the key. `hostBase` is the base address of the peer's subnet of the
- * shared network, and `mss` is 0 without a clamp. The programs write from `learned` on.
+ * A peer's subnet or slice, whose base address is also the key. `mss` is 0 without a clamp. The programs write from `learned` on.
  */
 export const PEER = {
   address: 0,
   interfaceIndex: 4,
   gateway: 8,
-  hostBase: 12,
-  mtu: 16,
-  mss: 20,
+  mtu: 12,
+  mss: 16,
   sources: 24,
   learned: 24 + SOURCES_MAX * SOURCE.bytes,
   sentAt: 24 + SOURCES_MAX * SOURCE.bytes,
@@ -104,8 +102,6 @@ export interface Maps {
   readonly alarm: number;
   readonly locals: number;
   readonly peers: number;
-  /** The addresses of the hosts. */
-  readonly members: number;
   /** The addresses to which a service address may be translated. */
   readonly replicas: number;
   /** KEY to RECORD, for the open connections and for the ended ones. */

@@ -186,7 +186,7 @@ export class RunningShortcut {
     this.#prepared = prepared;
     this.#routes ??= this.#readRoutes();
     const [routes, ports] = await Promise.all([this.#routes, this.#options.findPorts()]);
-    const { networks, containers, members } = this.#wanted;
+    const { networks, containers } = this.#wanted;
     const { links, attached } = this.#attachments;
     const facts = {
       links: new Map(links.map((link) => [link.name, link])),
@@ -200,7 +200,6 @@ export class RunningShortcut {
       (address, value) => locals.get(address)?.readUInt32LE(LOCAL.port) !== value.readUInt32LE(LOCAL.port),
     );
     this.#tables.peers.replaceAll(new Map(networks.flatMap((network) => [...peerEntries(network, facts)])));
-    this.#tables.members.setTo(members);
     prepared.locals = locals;
     return prepared;
   }

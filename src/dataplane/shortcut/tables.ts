@@ -136,7 +136,6 @@ export class Tables implements Disposable {
   readonly programs: Readonly<Record<Direction, BpfProgram>>;
   readonly locals: AddressMap;
   readonly peers: AddressMap;
-  readonly members: AddressMap;
   readonly replicas: AddressMap;
   readonly open: BpfMap;
   readonly ended: BpfMap;
@@ -167,7 +166,6 @@ export class Tables implements Disposable {
     this.#alarm = map('alarm', 'array', 1, 4);
     this.locals = byAddress('locals', LOCALS_MAX, LOCAL);
     this.peers = byAddress('peers', PEERS_MAX, PEER);
-    this.members = byAddress('members', PEERS_MAX, NO_VALUE);
     this.replicas = byAddress('nat', REPLICAS_MAX, NO_VALUE);
     this.open = map('open', 'hash', CONNECTIONS_MAX, RECORD.bytes, KEY.bytes);
     this.ended = map('ended', 'lruHash', ENDED_MAX, RECORD.bytes, KEY.bytes);
@@ -177,7 +175,6 @@ export class Tables implements Disposable {
       alarm: this.#alarm.fd,
       locals: this.locals.fd,
       peers: this.peers.fd,
-      members: this.members.fd,
       replicas: this.replicas.fd,
       open: this.open.fd,
       ended: this.ended.fd,

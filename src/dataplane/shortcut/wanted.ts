@@ -38,13 +38,11 @@ export interface ShortcutContainer {
 export interface Wanted {
   readonly networks: readonly ShortcutNetwork[];
   readonly containers: readonly ShortcutContainer[];
-  /** The addresses of all hosts. They change only together with `networks`. */
-  readonly members: readonly Ip[];
   /** The addresses to which this host may translate a service address. */
   readonly replicas: ReadonlySet<Ip>;
 }
 
-export const NOTHING_WANTED: Wanted = { networks: [], containers: [], members: [], replicas: new Set() };
+export const NOTHING_WANTED: Wanted = { networks: [], containers: [], replicas: new Set() };
 
 /** Why the configuration rules out the shortcut; null if it does not. */
 export function configObjection({

@@ -107,7 +107,7 @@ export const FORWARD = stages('ip', 'forward', {
   ipv6Limit: { priority: -12 },
   transitForgeries: { priority: -11 },
   // Before the main table, which tags only the stamped requests to named networks.
-  isolation: { priority: -11, sets: [MARKS.sameNetwork] },
+  isolation: { priority: -11, reads: [MARKS.shortcutError], sets: [MARKS.sameNetwork] },
   ingressFilter: { priority: -10 },
   // After the main table has tagged the requests.
   heldAddresses: { priority: -9 },
@@ -188,10 +188,12 @@ export const ARP_INPUT = stages('arp', 'input', {
 export const OUTSIDE = {
   /** The agent's own sockets, before OUTPUT. */
   sockets: { sets: [MARKS.agentDns, ...PROBES] },
+  /** The shortcut's eBPF program on an uplink, before PREROUTING. */
+  shortcut: { sets: [MARKS.shortcutError] },
   /** The routing rules, after PREROUTING and after OUTPUT. The kernel's reply to a probe inherits its mark. */
   routingRules: { reads: [MARKS.transitReply, MARKS.sourceRouted, ...PROBES] },
   /** Docker's nftables backend, or our chain in iptables, after the stages of FORWARD. */
-  docker: { reads: [MARKS.dockerAccepts, MARKS.sameNetwork] },
+  docker: { reads: [MARKS.dockerAccepts, MARKS.sameNetwork, MARKS.shortcutError] },
   /** The eBPF program on the outgoing interface, after POSTROUTING. */
   fastPath: { reads: [MARKS.admitted], clears: [MARKS.admitted] },
 } as const satisfies Record<string, MarkUse>;

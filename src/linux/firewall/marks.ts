@@ -10,7 +10,8 @@ export interface Mark {
 }
 
 /** Kinds of packets that exclude each other, so that marks of different kinds never meet. */
-type Packets = 'containers' | 'foreign guests' | 'host programs' | 'dns' | 'probes' | 'transit';
+type Packets =
+  'containers' | 'foreign guests' | 'host programs' | 'dns' | 'probes' | 'ICMP errors' | 'transit';
 
 export interface DeclaredMark extends Mark {
   readonly on: Packets;
@@ -58,6 +59,13 @@ export const MARKS = {
     'foreign guests',
     "frames of a foreign bridge with a closed network's addresses",
   ),
+  /** The mask leaves out the bit that a named network's table adds. */
+  shortcutError: {
+    value: 0x0a00_0000,
+    mask: ~ACCEPT_BIT >>> 0,
+    on: 'ICMP errors',
+    meaning: 'ICMP errors about a connection on the shortcut',
+  },
   directProbe: {
     value: 0x1000_0000,
     mask: PROBE_BITS,
@@ -132,6 +140,11 @@ export function hex(value: number): string {
 export function hasMark({ value, mask }: Mark): string {
   if (mask === ALL_BITS) return `meta mark ${hex(value)}`;
   return `meta mark & ${hex(mask)} ${value === mask ? `!= ${hex(0)}` : `== ${hex(value)}`}`;
+}
+
+/** The iptables match for packets that have the mark, as iptables prints it. */
+export function markMatch({ value, mask }: Mark): string {
+  return `-m mark --mark 0x${value.toString(16)}/0x${mask.toString(16)}`;
 }
 
 /** The nft statement that sets the mark, and keeps the bits outside its mask. */

@@ -73,8 +73,9 @@ class World {
     const { a, b, l2 } = pair;
     for (const name of ['back', 'front']) await a.agent.json(['network', 'create', name]);
     const boxes = {
-      client: await a.run(),
+      // Only the first container of each host has the rule by which Docker 28 drops non-members' packets.
       neighbour: await a.run(),
+      client: await a.run(),
       server: await b.run(),
       namedClient: await a.run({ network: 'back' }),
       namedServer: await b.run({ network: 'back' }),
@@ -279,19 +280,20 @@ const ODDITIES: Readonly<Record<string, Oddity>> = {
   ),
   'an ICMP error from the peer': errorFrom('b', ({ b }) => b.host.address, 'unreachable'),
   "an ICMP error from the peer's base address": errorFrom('b', ({ b }) => b.agent.tunnelAddress, 'too-big'),
-  "the server's ICMP error": (flow, flags) => [
+  "a non-member's ICMP error": errorFrom('switch to a', () => NON_MEMBER, 'too-big'),
+  "a non-member's ICMP error for the server": (flow, flags) => [
     ...flow.exchange(flags),
-    [flow.ends[1], icmpError({ from: flow.server, to: flow.client }, 'unreachable', flow.request(flags))],
+    ['switch to b', icmpError({ from: NON_MEMBER, to: flow.server }, 'too-big', flow.response(ack))],
   ],
-};
-
-/** While the direct path fails, the rules accept a peer's addresses from any MAC. The shortcut then passes less than they do. */
-const WITH_CHECKED_MACS: Readonly<Record<string, Oddity>> = {
   "a non-member's ICMP error with the peer's base address": errorFrom(
     'switch to a',
     ({ b }) => b.agent.tunnelAddress,
     'too-big',
   ),
+  "the server's ICMP error": (flow, flags) => [
+    ...flow.exchange(flags),
+    [flow.ends[1], icmpError({ from: flow.server, to: flow.client }, 'unreachable', flow.request(flags))],
+  ],
 };
 
 describe('with and without the shortcut', () => {
@@ -345,13 +347,9 @@ describe('with and without the shortcut', () => {
   }
 
   /** Sends each oddity as the first packet and amid a connection, and then ends the connection as usual. */
-  async function compareOddities(
-    network: keyof typeof ENDS,
-    hosts: readonly ('a' | 'b')[],
-    oddities = ODDITIES,
-  ): Promise<void> {
+  async function compareOddities(network: keyof typeof ENDS, hosts: readonly ('a' | 'b')[]): Promise<void> {
     let delivered = 0;
-    for (const [name, oddity] of Object.entries(oddities)) {
+    for (const [name, oddity] of Object.entries(ODDITIES)) {
       const openPort = await openCrafted(network, hosts);
       for (const [port, flags] of [
         [openPort, ack | psh],
@@ -435,7 +433,7 @@ describe('with and without the shortcut', () => {
     'the same packets arrive on a %s network, directly',
     async (network) => {
       await takes('eth0');
-      await compareOddities(network, ['a', 'b'], { ...ODDITIES, ...WITH_CHECKED_MACS });
+      await compareOddities(network, ['a', 'b']);
     },
   );
 

@@ -11,7 +11,7 @@
  */
 import { type Cidr, cidrCovers, cidrsOverlap, parseCidr, toCidr } from '../../../lib/net/cidr.ts';
 import { type ChainTable, quickPrefixes, rulesOf } from '../../../linux/firewall/iptables/iptables-text.ts';
-import { hex, MARKS } from '../../../linux/firewall/marks.ts';
+import { MARKS, markMatch } from '../../../linux/firewall/marks.ts';
 import { isOfIptables, type NftChain } from '../../../linux/firewall/nft/nft-chains.ts';
 import { isOwnTable } from '../../../linux/firewall/nft/nft-description.ts';
 import type { Ruleset } from '../../../linux/firewall/read/ruleset.ts';
@@ -29,10 +29,7 @@ const JUMPS: ReadonlyMap<string, string> = new Map([
   [DOCKER_USER, FORWARD_CHAIN],
 ]);
 /** The accepts of tsflannel's chains. The isolation table marks every packet that it passes within a named network. */
-const ACCEPTS = [
-  '-j ACCEPT',
-  `-m mark --mark ${hex(MARKS.sameNetwork.value)}/${hex(MARKS.sameNetwork.mask)} -j ACCEPT`,
-];
+const ACCEPTS = ['-j ACCEPT', `${markMatch(MARKS.sameNetwork)} -j ACCEPT`];
 /** Splits a rule into the conditions that iptables-save prints first, each with its `!`, and the rest. */
 const RULE = new RegExp(
   `^-A \\S+${[...'sdiop'].map((flag) => `(?:( !)? -${flag} (\\S+))?`).join('')} ?(.*)$`,
@@ -122,7 +119,7 @@ function follow(
   packets: Packets,
 ): 'accepted' | 'passed' | { readonly rule: string } {
   const isOurs = chain === RAW_CHAIN || chain === FORWARD_CHAIN;
-  // Both chains accept a member's errors about a connection that they accept.
+  // Both chains decide about an error as they would if conntrack knew its connection.
   if (isOurs && packets.protocol === 'icmp') return 'accepted';
   const next = JUMPS.get(chain);
   for (const rule of rulesOf(chains, chain)) {

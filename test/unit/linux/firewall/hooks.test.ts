@@ -78,12 +78,11 @@ describe('the map and the rules', () => {
     expect(bases.filter((base) => !STAGES.some(([, stage]) => stage === base))).toEqual([]);
   });
 
-  test('iptables reads only the mark of named networks, and sets none', () => {
-    const { value, mask } = MARKS.sameNetwork;
+  test('iptables reads only the marks of named networks and of the shortcut, and sets none', () => {
     const uses = Object.values(IPTABLES_SAMPLES).flatMap(
       (text) => text.match(/(--\S*mark|\S*MARK) \S+/g) ?? [],
     );
-    expect(new Set(uses)).toEqual(new Set([`--mark ${hex(value)}/${hex(mask)}`]));
+    expect(new Set(uses)).toEqual(new Set(['--mark 0x40000000/0x40000000', '--mark 0xa000000/0xbfffffff']));
   });
 
   test('the rules use only the declared marks of connections', () => {

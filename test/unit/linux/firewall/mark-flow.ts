@@ -37,7 +37,7 @@ function outside(name: keyof typeof OUTSIDE): Step {
 export function waysThroughHost(
   prerouting: Readonly<Record<string, Stage>> = PREROUTING,
 ): readonly (readonly Step[])[] {
-  const arriving = [...stepsOf(prerouting), outside('routingRules')];
+  const arriving = [outside('shortcut'), ...stepsOf(prerouting), outside('routingRules')];
   const forwarded = [...arriving, ...stepsOf(FORWARD), outside('docker')];
   const leaving = [...stepsOf(POSTROUTING), outside('fastPath')];
   const sent = [...stepsOf(OUTPUT), outside('routingRules'), ...leaving];

@@ -21,8 +21,8 @@ import {
   withdraw,
 } from '../../../../linux/firewall/iptables/iptables-text.ts';
 import { hasDockerRules } from '../../../../linux/firewall/iptables/iptables-variant.ts';
-import { hex, MARKS } from '../../../../linux/firewall/marks.ts';
-import { containerSubnets, type FirewallFamily, memberAddresses } from '../config.ts';
+import { MARKS, markMatch } from '../../../../linux/firewall/marks.ts';
+import { containerSubnets, type FirewallFamily, familyOf, memberAddresses } from '../config.ts';
 import { repairTransit } from './iptables-transit.ts';
 import { DOCKER_USER, POD_CHAIN, type PodChain } from './pod-chain.ts';
 import { repairPodRules } from './pod-detour.ts';
@@ -76,6 +76,7 @@ export function forwardChainRules(
   return [
     ...withinNetwork(family, subnets),
     ...namedNetworks(family),
+    ...shortcutErrors(family),
     ...relayedPackets(family),
     ...withFormerSubnets(subnets, former),
     ...leftToPods.flatMap((subnet) => [`-s ${subnet} -j RETURN`, `-d ${subnet} -j RETURN`]),
@@ -165,11 +166,17 @@ function directConnections(
 function namedNetworks({ named }: FirewallFamily): readonly string[] {
   const ranges = mergeCidrs(named?.local.map(({ range }) => range) ?? []);
   if (ranges.length === 0) return [];
-  const isMarked = `-m mark --mark ${hex(MARKS.sameNetwork.value)}/${hex(MARKS.sameNetwork.mask)}`;
+  const isMarked = markMatch(MARKS.sameNetwork);
   return [
     ...ranges.map((range) => `-s ${range} -d ${range} ${isMarked} -j ACCEPT`),
     `-o ${BRIDGE_PREFIX}+ -p icmp -m conntrack --ctstate RELATED ${isMarked} -j ACCEPT`,
   ];
+}
+
+/** Accepts the ICMP errors that the shortcut has marked. They are related to a connection that has no conntrack entry. */
+function shortcutErrors(family: FirewallFamily): readonly string[] {
+  const rule = `-p icmp -m conntrack --ctstate INVALID ${markMatch(MARKS.shortcutError)} -j ACCEPT`;
+  return familyOf(family) === 4 ? [rule] : [];
 }
 
 /** Accepts the WireGuard packets that the relay table has readdressed. */

@@ -13,7 +13,7 @@ import type { Cidr } from '../../../../lib/net/cidr.ts';
 import { commonPrefix, mergeCidrs } from '../../../../lib/net/cidr-set.ts';
 import { FORWARD, INPUT, POSTROUTING, PREROUTING } from '../../../../linux/firewall/hooks.ts';
 import { isMatchable, nftName } from '../../../../linux/firewall/interface-names.ts';
-import { MARKS, SET_STAMP, setMark } from '../../../../linux/firewall/marks.ts';
+import { hasMark, MARKS, SET_STAMP, setMark } from '../../../../linux/firewall/marks.ts';
 import {
   baseChain,
   type Chain,
@@ -236,7 +236,10 @@ function forward({ config, family, named, all, strays, vxlan, bridged }: Context
     `ip saddr @tsf-ranges ip daddr @tsf-ranges ${RECORD_AND_DROP}`,
     // Accept ICMP errors from a peer on the path, such as "fragmentation needed". Their source is that peer's own
     // address, which is outside the network.
-    `ip protocol icmp ct state related iifname ${anyOf(uplinks(config, family))} oifname ${ANY_BRIDGE} ${MARK_AND_ACCEPT}`,
+    ...['ct state related', hasMark(MARKS.shortcutError)].map(
+      (isError) =>
+        `ip protocol icmp ${isError} iifname ${anyOf(uplinks(config, family))} oifname ${ANY_BRIDGE} ${MARK_AND_ACCEPT}`,
+    ),
     `oifname ${ANY_BRIDGE} ct direction reply accept`,
     ...(strays === null ? [] : [`oifname ${strays} accept`]),
     `oifname ${ANY_BRIDGE} ${RECORD_AND_DROP}`,
