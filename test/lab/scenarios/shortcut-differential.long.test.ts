@@ -81,6 +81,10 @@ class World {
       namedServer: await b.run({ network: 'back' }),
       other: await a.run({ network: 'front' }),
     };
+    // Nobody answers ARP for a slice's base address, and the error would arrive seconds later, amid another case.
+    const base = hostOf(toIp(boxes.namedServer.address), 0);
+    const [{ dev }] = JSON.parse(await b.host.ip(`-json route get ${boxes.namedServer.address}`));
+    await b.host.ip(`neighbour add ${base} lladdr 02:00:00:00:00:99 dev ${dev}`);
     const world = new World(pair, boxes, hasShortcut);
     const bridge = Buffer.from(BRIDGE_MAC.replaceAll(':', ''), 'hex');
     for (const name of BOXES) {

@@ -101,6 +101,7 @@ describe('the iptables chain', () => {
         "-A TSFLANNEL-FORWARD -s 10.5.0.0/16 -d 10.5.1.0/25 -j ACCEPT",
         "-A TSFLANNEL-FORWARD -s 10.5.1.128/25 -d 10.5.0.0/16 -j ACCEPT",
         "-A TSFLANNEL-FORWARD -s 10.5.0.0/16 -d 10.5.1.128/25 -j ACCEPT",
+        "-A TSFLANNEL-FORWARD -p icmp -m conntrack --ctstate INVALID -m mark --mark 0xa000000/0xbfffffff -j ACCEPT",
         "-A TSFLANNEL-FORWARD -m conntrack --ctstate DNAT -j RETURN",
         "-A TSFLANNEL-FORWARD -s 10.5.1.0/24 -m conntrack --ctstate RELATED,ESTABLISHED --ctorigdst 10.5.1.0/24 -j ACCEPT",
         "-A TSFLANNEL-FORWARD -d 10.5.1.0/24 -m conntrack --ctstate RELATED --ctorigdst 10.5.0.0/16 -j ACCEPT",
