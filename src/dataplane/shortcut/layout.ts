@@ -20,6 +20,9 @@ export const SOURCES_MAX = 4;
 /** The field `zero` is the key of the workspace, as in the fast path. Times are nanoseconds of the monotonic clock. */
 export const SETTINGS = { zero: 0, isOpening: 4, leaseEnd: 8, bytes: 16 } as const;
 
+/** What the programs tell the agent: that a connection has left the shortcut, and when they last forwarded a packet. */
+export const SIGNALS = { hasLeft: 0, forwardedAt: 8, bytes: 16 } as const;
+
 /**
  * An address of a local container, which is also the key. The programs write from `learned` on. `macs` is the start of a
  * frame for the container: its own MAC, as its last frame had it, and the bridge's.
@@ -98,8 +101,7 @@ export const SCRATCH = {
 export interface Maps {
   readonly settings: number;
   readonly workspace: number;
-  /** One number, which the programs set when a connection leaves. */
-  readonly alarm: number;
+  readonly signals: number;
   readonly locals: number;
   readonly peers: number;
   /** The addresses to which a service address may be translated. */

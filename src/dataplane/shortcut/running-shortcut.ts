@@ -21,6 +21,7 @@ import { NOTHING_WANTED, uplinksOf, type Wanted } from './wanted.ts';
 
 /** The interval of the search for idle connections. */
 const SWEEP_MS = 60_000;
+const IDLE_MS = 1_000;
 
 export interface RunningOptions {
   /** Finds the bridge ports of the running containers, by their processes. */
@@ -42,6 +43,7 @@ export class RunningShortcut {
   /** The local addresses that the next renewal admits; null after a change of any input. */
   #prepared: { locals: Entries | null } | null = null;
   #leaseEndMs = 0;
+  #forwardedAtMs = 0;
   #sweptAtMs = monotonicMs();
 
   /** Loads the programs. Adds all that it opens to `cleanup`, also if it throws a BpfError or a NetlinkError. */
@@ -75,6 +77,11 @@ export class RunningShortcut {
 
   get leaseEndMs(): number {
     return this.#leaseEndMs;
+  }
+
+  /** Whether the last sweep found that no packet had taken the shortcut for a while. */
+  get isIdle(): boolean {
+    return monotonicMs() - this.#forwardedAtMs > IDLE_MS;
   }
 
   /** Why no connection can take the shortcut although the proof holds; null if some can. */
@@ -146,7 +153,9 @@ export class RunningShortcut {
 
   /** Hands over the connections that have left the shortcut, and from time to time the idle ones. */
   sweep(): void {
-    if (!this.#tables.takeAlarm() && monotonicMs() < this.#sweptAtMs + SWEEP_MS) return;
+    const { hasLeft, forwardedAtMs } = this.#tables.takeSignals();
+    this.#forwardedAtMs = forwardedAtMs;
+    if (!hasLeft && monotonicMs() < this.#sweptAtMs + SWEEP_MS) return;
     this.#sweptAtMs = monotonicMs();
     handOver(this.#tables, this.#conntrack, isDue);
   }

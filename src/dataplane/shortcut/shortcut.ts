@@ -4,6 +4,7 @@
  * the programs forward only during a lease, which each successful proof renews, and which a frozen agent lets end.
  * Before the agent lets it end, it hands all connections to conntrack.
  */
+import { TICK_MS, untilTick } from '../../../raft/tick.ts';
 import { Cleanup } from '../../lib/async/cleanup.ts';
 import { Worker } from '../../lib/async/worker.ts';
 import { messageOf } from '../../lib/errors.ts';
@@ -131,7 +132,9 @@ export class Shortcut implements ShortcutReport, AsyncDisposable {
     if (this.#objection === null) {
       if (renew === undefined) return await this.#start(this.#wanted);
       renew(startedMs);
-      return this.#worker.wake(startedMs + PAUSE_MS.renewal - monotonicMs());
+      // An idle agent renews less often, when it wakes anyway. A lease that then ends costs only the connections that send.
+      const pauseMs = running?.isIdle ? untilTick(TICK_MS) : startedMs + PAUSE_MS.renewal - monotonicMs();
+      return this.#worker.wake(pauseMs);
     }
     // Docker's changes pass through states that fail the proof for a few milliseconds.
     const hasTime = running !== null && monotonicMs() + PAUSE_MS.doubt < running.leaseEndMs - HAND_OVER_MS;

@@ -17,6 +17,7 @@ import {
   REPLICAS_MAX,
   SCRATCH,
   SETTINGS,
+  SIGNALS,
   STATE,
 } from './layout.ts';
 import { shortcutProgram } from './program.ts';
@@ -140,7 +141,7 @@ export class Tables implements Disposable {
   readonly open: BpfMap;
   readonly ended: BpfMap;
   readonly #settings: BpfMap;
-  readonly #alarm: BpfMap;
+  readonly #signals: BpfMap;
   readonly #opened: DisposableStack;
 
   constructor() {
@@ -163,7 +164,7 @@ export class Tables implements Disposable {
       layout: Record<'bytes' | 'learned', number>,
     ): AddressMap => new AddressMap(map(name, 'hash', entries, layout.bytes), entries, layout.learned);
     this.#settings = map('lease', 'array', 1, SETTINGS.bytes);
-    this.#alarm = map('alarm', 'array', 1, 4);
+    this.#signals = map('signals', 'array', 1, SIGNALS.bytes);
     this.locals = byAddress('locals', LOCALS_MAX, LOCAL);
     this.peers = byAddress('peers', PEERS_MAX, PEER);
     this.replicas = byAddress('nat', REPLICAS_MAX, NO_VALUE);
@@ -172,7 +173,7 @@ export class Tables implements Disposable {
     const maps: Maps = {
       settings: this.#settings.fd,
       workspace: map('work', 'perCpuArray', 1, SCRATCH.bytes).fd,
-      alarm: this.#alarm.fd,
+      signals: this.#signals.fd,
       locals: this.locals.fd,
       peers: this.peers.fd,
       replicas: this.replicas.fd,
@@ -193,13 +194,13 @@ export class Tables implements Disposable {
     this.#settings.update(FIRST, value);
   }
 
-  /** Whether a connection has left the shortcut since the last call. */
-  takeAlarm(): boolean {
-    const value = new Uint8Array(4);
-    this.#alarm.lookup(FIRST, value);
-    if (value[0] === 0) return false;
-    this.#alarm.update(FIRST, value.fill(0));
-    return true;
+  /** Whether a connection has left the shortcut since the last call, and when a packet last took it. */
+  takeSignals(): { readonly hasLeft: boolean; readonly forwardedAtMs: number } {
+    const value = Buffer.alloc(SIGNALS.bytes);
+    this.#signals.lookup(FIRST, value);
+    const hasLeft = value[SIGNALS.hasLeft] === 1;
+    if (hasLeft) this.#signals.update(FIRST, value.fill(0, SIGNALS.hasLeft, SIGNALS.hasLeft + 1));
+    return { hasLeft, forwardedAtMs: Number(value.readBigUInt64LE(SIGNALS.forwardedAt)) / NS_PER_MS };
   }
 
   /** Lists the records of `open` or `ended`. */

@@ -116,7 +116,7 @@ const networksOf = cached((config: FirewallConfig): readonly ShortcutNetwork[] =
 });
 
 /** The interfaces on which the packets of the networks' peers may arrive. */
-export function uplinksOf(networks: readonly ShortcutNetwork[]): readonly string[] {
+export const uplinksOf: (networks: readonly ShortcutNetwork[]) => readonly string[] = cached((networks) => {
   const sources = networks.flatMap(({ peers }) => peers.flatMap((peer) => peer.sources));
   return [...new Set(sources.map(({ iface }) => iface))].sort();
-}
+});
