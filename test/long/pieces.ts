@@ -308,8 +308,9 @@ export const PIECES: readonly Piece[] = [
     longOnly: {
       'docker/open-connections': ['lab/firewall/flush'],
       'docker/shortcut': ['lab/scenarios/shortcut'],
+      'lab/scenarios/shortcut-survival': ['lab/scenarios/shortcut'],
     },
-    needs: ['need_lab', 'need_docker'],
+    needs: ['need_lab', 'need_docker', 'need_firewalld'],
   },
   {
     name: 'restricted',
@@ -559,7 +560,6 @@ export const PIECES: readonly Piece[] = [
       ],
       'lab/scenarios/fast-path-differential': ['lab/scenarios/fast-path'],
       'lab/scenarios/shortcut-differential': ['lab/scenarios/shortcut'],
-      'lab/scenarios/shortcut-survival': ['lab/scenarios/shortcut'],
       'lab/scenarios/shortcut-busy-peers': ['lab/scenarios/shortcut', 'unit/dataplane/paths/probe-rate'],
       'lab/scenarios/init-host-names': [
         'unit/cli/peer-names',

@@ -5,6 +5,8 @@
 import { once } from 'node:events';
 import type { Socket } from 'node:net';
 import { afterAll, describe, expect, test } from 'vitest';
+import { DebianRoot } from '../../support/docker/debian-root.ts';
+import { startFirewalld } from '../../support/docker/firewalld.ts';
 import { becomes, eventually, until } from '../../support/eventually.ts';
 import { Agent } from '../../support/lab/agent.ts';
 import { connectPair } from '../../support/lab/echo.ts';
@@ -15,7 +17,7 @@ import { bypasses, openShortcut, routesBy, ShortcutHost } from '../../support/la
 import { useLab } from '../../support/lab/use-lab.ts';
 import { unpackReleasedBuild } from '../../support/releases/build.ts';
 
-/** What firewalld does in the hook `forward`, with a zone that trusts the containers, and a drop of pickups on top. */
+/** A firewall that trusts the containers, but drops connections that conntrack has picked up. */
 const STRICT_TABLE = `table inet strict { chain forward { type filter hook forward priority 10; policy drop;
   ct state established,related accept; ct state invalid drop; meta l4proto tcp tcp flags != syn drop; ip saddr 10.0.0.0/8 accept; }; }`;
 const BAN = [
@@ -228,5 +230,21 @@ describe('connections on the shortcut', () => {
     await until('the connection is cut', async () => !(await echo.echoes()) && !(await echo.echoes()));
     await b.host.ip(`route delete blackhole ${client.address}`);
     expect(await echo.echoesTimes(1)).toBe(true);
+  });
+
+  test('outlast the start of firewalld, whose default zone rejects new ones', async () => {
+    const root = await DebianRoot.on(b.host);
+    await connect();
+    const busy = connections.slice(1);
+    let hasStarted = false;
+    const starting = startFirewalld(root)
+      .then(() => root.shell('firewall-cmd --reload'))
+      .finally(() => {
+        hasStarted = true;
+      });
+    while (!hasStarted) for (const connection of busy) await connection.echoesTimes(1);
+    await starting;
+    await haveEntries(b);
+    await carryData();
   });
 });
