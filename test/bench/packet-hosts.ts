@@ -35,6 +35,8 @@ export interface HostSettings {
   readonly compose: boolean;
   /** Whether the IP hooks also see bridged packets. */
   readonly bridgeNetfilter: boolean;
+  /** Whether the hosts' cards segment TCP, also inside a tunnel. */
+  readonly tso: boolean;
 }
 
 /** Where the host's subnet is: on docker0 by --bip, or on an unprotected user-defined network such as `tsflannel`. */
@@ -188,6 +190,7 @@ export class PacketHosts implements AsyncDisposable {
       const host = await this.#lab.host(`${name}${number}`, { l2, address: `10.99.1.1${index + 1}/22` });
       if (this.#hasIpv6) await host.ip(`address add ${ipv6Of(host)}/64 dev eth0`);
       await setBridgeNetfilter(host, this.#settings.bridgeNetfilter);
+      if (!this.#settings.tso) await host.run(['ethtool', '--offload', 'eth0', 'tso', 'off']);
       return host;
     });
     return { hosts, l2 };

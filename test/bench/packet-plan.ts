@@ -98,12 +98,13 @@ export function hostSettings(options: PacketsOptions): HostSettings {
   const omitted =
     options.without === undefined
       ? []
-      : choose('--without', options.without, ['docker', 'compose', 'br_netfilter']);
+      : choose('--without', options.without, ['docker', 'compose', 'br_netfilter', 'tso']);
   const docker = !omitted.includes('docker');
   return {
     docker,
     compose: docker && !omitted.includes('compose'),
     bridgeNetfilter: added.includes('br_netfilter') && !omitted.includes('br_netfilter'),
+    tso: !omitted.includes('tso'),
   };
 }
 
