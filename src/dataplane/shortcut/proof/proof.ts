@@ -17,6 +17,7 @@ import { KernelError } from '../../../linux/kernel.ts';
 import { RTNLGRP } from '../../../linux/netlink/constants.ts';
 import { filtersOf, QDISCS, RTNLGRP_TC } from '../../../linux/netlink/devices/traffic-control.ts';
 import { BRIDGES_WITH_XDP } from '../../../linux/netlink/devices/xdp.ts';
+import { NetfilterHooks } from '../../../linux/netlink/firewall/netfilter-hooks.ts';
 import type { TableInfo } from '../../../linux/netlink/firewall/nftables.ts';
 import { NetlinkHandle } from '../../../linux/netlink/handle.ts';
 import { openIpsecEvents, readIpsecSelectors } from '../../../linux/netlink/routing/ipsec-policies.ts';
@@ -27,10 +28,11 @@ import { forwardingKey, type Sysctls, sysctlName } from '../../../linux/proc/sys
 import { hasForeignPrograms } from '../../../linux/syscalls/ebpf.ts';
 import type { Firewall } from '../../firewall/firewall.ts';
 import { ruleObjection } from './firewall-rules.ts';
+import { hookObjection, SKIPPED_HOOKS } from './hook-functions.ts';
 import { captureObjection, FILTER_QDISCS, factObjection, type Hop, hopsOf } from './host-facts.ts';
 import { firstObjection, type Objection, type ProofScope } from './scope.ts';
 
-/** How often captures, eBPF programs and `TCP_LOOSE` are checked. With a lease, they end the shortcut within a second. */
+/** How often captures, eBPF programs, hooks and `TCP_LOOSE` are checked. With a lease, they end the shortcut within a second. */
 const POLL_MS = 400;
 const EVENT_GROUPS = [RTNLGRP.link, RTNLGRP.ipv4Rule, RTNLGRP_TC, RTNLGRP_IPV4_NETCONF];
 /** Without this setting, conntrack would not pick up the connections of an agent that was killed. */
@@ -58,6 +60,9 @@ export class Proof implements Disposable {
   readonly #resources: ProofResources;
   readonly #sockets: DisposableStack;
   readonly #netlink: NetlinkHandle;
+  readonly #hooks: NetfilterHooks;
+  /** Whether the kernel is built with support for loadable modules. */
+  readonly #hasModules = existsSync('/proc/modules');
   /** The sockets in which events wait until the next call, without waking this process. */
   readonly #events: readonly (NetlinkSocket | null)[];
   #host: { readonly scope: ProofScope; readonly reading: Promise<HostReading>; pollAtMs: number } | null =
@@ -71,6 +76,7 @@ export class Proof implements Disposable {
     using sockets = new DisposableStack();
     const close = (socket: { close(): void } | null): void => socket?.close();
     this.#netlink = sockets.adopt(new NetlinkHandle(), close);
+    this.#hooks = sockets.use(new NetfilterHooks(SKIPPED_HOOKS));
     this.#events = [
       sockets.adopt(new NetlinkSocket(NETLINK_ROUTE, (socket) => socket.join(EVENT_GROUPS)), close),
       sockets.adopt(openIpsecEvents(), close),
@@ -111,6 +117,7 @@ export class Proof implements Disposable {
         sides.some((side) => hasForeignPrograms(index, side)) ? `${name} has a foreign tcx program` : null,
       ) ??
       (await this.#xdpObjection(hops)) ??
+      hookObjection(await this.#hooks.list(), this.#hasModules) ??
       (await this.#unlessOn(TCP_LOOSE));
     if (polled === null) host.pollAtMs = nowMs + POLL_MS;
     return polled;
