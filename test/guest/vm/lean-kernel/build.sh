@@ -1,10 +1,12 @@
 #!/bin/bash
 # Builds a lean kernel in a directory: the vmlinuz of a Debian release, by default 13, and modules.cpio with busybox and the
 # kernel's modules for networking and 9p. Like RHEL 10 without kernel-modules-extra, it lacks nft_compat, x_tables, ip_set
-# and br_netfilter.
+# and br_netfilter, unless the last argument is "iptables".
 set -euo pipefail
-[[ $# = [12] ]] || { echo "usage: test/guest/vm/lean-kernel/build.sh DIR [RELEASE]" >&2; exit 2; }
+[[ $# = [123] ]] || { echo "usage: test/guest/vm/lean-kernel/build.sh DIR [RELEASE [iptables]]" >&2; exit 2; }
 directory=$(realpath -m "$1") release=${2:-trixie}
+omitted=(nft_compat x_tables 'xt_*' 'ip*t_*' 'ip*table*' 'arp*' 'ebt*' 'ip_set*' 'em_ip*' br_netfilter)
+[ "${3:-}" != iptables ] || omitted=()
 recipe=$(sha256sum <"$0")
 . "$(dirname "$0")/../../../../deploy/prepare/prepare.sh"
 need_tools qemu-system-x86_64:qemu-system-x86 depmod:kmod xz:xz-utils
@@ -19,7 +21,7 @@ version=$(ls "$all_modules")
 root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT
 
-say "a kernel without the modules of iptables in $directory"
+say "a lean kernel in $directory"
 modules=$root/lib/modules/$version
 mkdir -p "$modules" "$root/bin"
 cp "$(command -v busybox)" "$root/bin/"
@@ -28,7 +30,7 @@ shopt -s nullglob
 cp -r --parents modules.* kernel/{lib,crypto}/*crc* kernel/lib/dim* kernel/fs/{9p,netfs,fscache*} kernel/drivers/virtio \
   kernel/drivers/net/{{veth,vxlan,virtio_net,net_failover}*,ethernet/intel/e1000} \
   kernel/net/{802,9p,bridge,core,ipv4,ipv6,llc,netfilter,sched,xfrm} "$modules"
-for name in nft_compat x_tables 'xt_*' 'ip*t_*' 'ip*table*' 'arp*' 'ebt*' 'ip_set*' 'em_ip*' br_netfilter; do
+for name in "${omitted[@]}"; do
   find "$modules" -type f -name "$name.ko*" -delete
 done
 # Unpacking a module at each load would be slow under emulation.
