@@ -485,9 +485,9 @@ export const PIECES: readonly Piece[] = [
   },
   {
     name: 'vm-cards',
-    description: "the fast path's VXLAN packets on virtio and e1000 cards, with Linux 6.1 in QEMU",
-    longOnly: { 'guest/vm/cards/': ['lab/scenarios/fast-path-tunnel'] },
-    needs: ['need_lab', 'need_old_kernel'],
+    description: 'virtio and e1000 cards in QEMU: the fast path on Linux 6.1, and the shortcut on 6.12',
+    longOnly: { 'guest/vm/cards/': ['lab/scenarios/fast-path-tunnel', 'lab/scenarios/shortcut'] },
+    needs: ['need_lab', 'need_old_kernel', 'need_tcx_kernel'],
   },
   {
     name: 'vm-encryption',

@@ -44,15 +44,19 @@ export class ShortcutHost implements AsyncDisposable {
     this.agent = light.agent;
   }
 
-  /** Two hosts on one switch, in a cluster of their own. All such pairs have the same addresses. */
+  /**
+   * Two hosts on one switch, in a cluster of their own. All such pairs have the same addresses. `createHost` may connect
+   * them by other means.
+   */
   static async pair(
     lab: Lab,
     name: string,
     options: readonly string[] = [],
+    createHost: Lab['host'] = (...args) => lab.host(...args),
   ): Promise<{ readonly l2: L2; readonly a: ShortcutHost; readonly b: ShortcutHost }> {
     const l2 = await lab.l2(name);
     const create = async (letter: string, address: string): Promise<ShortcutHost> => {
-      const host = await lab.host(`${name}${letter}`, { l2, address });
+      const host = await createHost(`${name}${letter}`, { l2, address });
       return new ShortcutHost(lab, host, await LightHost.on(lab, host, ServiceAgent));
     };
     const [a, b] = await Promise.all([create('a', '10.99.1.11/24'), create('b', '10.99.1.12/24')]);

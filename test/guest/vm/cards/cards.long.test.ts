@@ -1,15 +1,20 @@
-/** Runs checks.ts in QEMU on Debian 12's kernel, with a virtio and an e1000 card that a bridge connects. */
+/** Runs the checks of this folder in QEMU on Debian's kernels, with a virtio and an e1000 card that a bridge connects. */
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { Lab } from '../../../support/lab/lab.ts';
 import { repository } from '../../../support/repository.ts';
 
 const RUN = join(import.meta.dirname, '../lean-kernel/run.sh');
-const CHECKS = join(repository, 'dist/test/guest/vm/cards/checks.js');
 const MODELS = ['virtio-net-pci', 'e1000'];
 const MACHINE_MS = 1_500_000;
 
-test("the fast path's VXLAN packets pass emulated network cards", async () => {
+test("the fast path's VXLAN packets pass emulated network cards", () =>
+  runChecks('fast-path-checks.js', '/var/cache/tsflannel-old-kernel'));
+
+test("the shortcut's packets pass emulated network cards, and foreign hooks turn it off", () =>
+  runChecks('shortcut-checks.js', '/var/cache/tsflannel-tcx-kernel'));
+
+async function runChecks(file: string, kernel: string): Promise<void> {
   await using lab = await Lab.createPlain();
   const wire = await lab.l2('wire');
   await wire.configure(
@@ -19,9 +24,10 @@ test("the fast path's VXLAN packets pass emulated network cards", async () => {
     (model, n) =>
       `-netdev tap,id=n${n},ifname=tap${n},script=no,downscript=no -device ${model},netdev=n${n},romfile=`,
   );
-  const env = { GUEST_KERNEL: '/var/cache/tsflannel-old-kernel', GUEST_DEVICES: devices.join(' ') };
+  const env = { GUEST_KERNEL: kernel, GUEST_DEVICES: devices.join(' ') };
+  const checks = join(repository, 'dist/test/guest/vm/cards', file);
 
-  const { code, stdout } = await wire.tryRun([RUN, process.execPath, '--test-reporter=tap', CHECKS], {
+  const { code, stdout } = await wire.tryRun([RUN, process.execPath, '--test-reporter=tap', checks], {
     env,
     timeoutMs: MACHINE_MS,
   });
@@ -29,4 +35,4 @@ test("the fast path's VXLAN packets pass emulated network cards", async () => {
 
   expect(stdout).toMatch(/^# pass [1-9]/m);
   expect(code).toBe(0);
-});
+}

@@ -3,8 +3,7 @@
  * use Node's own test runner, because Vitest would take minutes to start under emulation.
  */
 import assert from 'node:assert/strict';
-import { readdirSync, readlinkSync } from 'node:fs';
-import { after, test } from 'node:test';
+import { test } from 'node:test';
 import { until } from '../../../support/eventually.ts';
 import { containers, routed } from '../../../support/lab/cluster.ts';
 import { connectPair, Echo } from '../../../support/lab/echo.ts';
@@ -15,52 +14,22 @@ import {
   skipsDevice,
   transfer,
 } from '../../../support/lab/fast-path.ts';
-import { type Host, Lab } from '../../../support/lab/lab.ts';
+import type { Host } from '../../../support/lab/lab.ts';
 import { checksumErrors } from '../../../support/lab/wire.ts';
 import { unpackReleasedBuild } from '../../../support/releases/build.ts';
 import { OLDEST_SUPPORTED } from '../../../support/releases/releases.ts';
+import { assertNoKernelWarning, guestLab, hostWithCard, setOffloads } from './guest.ts';
 
 const STREAM_BYTES = 2 << 20;
 
-const lab = await Lab.createPlain();
-// The machine's files are gone once it is off, so a failure prints the agents' logs.
-process.prependListener('exit', (code) => {
-  if (code !== 0) process.stdout.write(`${lab.report()}\n`);
-});
-after(() => lab[Symbol.asyncDispose]());
-
+const lab = await guestLab();
 const l2 = await lab.l2('unused');
-const a = new ServiceAgent(await hostWithCard('a', 'virtio_net', '10.99.1.11/24'));
-const b = new ServiceAgent(await hostWithCard('b', 'e1000', '10.99.1.12/24'));
+const a = new ServiceAgent(await hostWithCard(lab, 'virtio_net', 'a', { l2, address: '10.99.1.11/24' }));
+const b = new ServiceAgent(await hostWithCard(lab, 'e1000', 'b', { l2, address: '10.99.1.12/24' }));
 const { token } = await a.init(['--backend', 'vxlan', '--iface', 'eth0', '--fast-path']);
 await b.join(token, [a.host.address], ['--iface', 'eth0', '--fast-path']);
 await routed([a, b]);
 const box = await containers(lab, [a, b]);
-
-/** A host whose eth0 is the card with this driver. */
-async function hostWithCard(name: string, driver: string, address: string): Promise<Host> {
-  const host = await lab.host(name, { l2, address });
-  const card = readdirSync('/sys/class/net').find(
-    (device) =>
-      device.startsWith('eth') && readlinkSync(`/sys/class/net/${device}/device/driver`).endsWith(driver),
-  );
-  await host.ip('link delete eth0');
-  await host.run([
-    'nsenter',
-    `--net=/proc/${process.pid}/ns/net`,
-    'ip',
-    'link',
-    'set',
-    `${card}`,
-    'netns',
-    host.netns,
-    'name',
-    'eth0',
-  ]);
-  await host.configure([`address add ${address} dev eth0`, 'link set eth0 up']);
-  await until('the card has a link', async () => (await host.ip('link show eth0')).includes('LOWER_UP'));
-  return host;
-}
 
 /** Sends streams in both directions, until each of these hosts has wrapped most of one. */
 async function stream(wrappers: readonly Host[]): Promise<void> {
@@ -81,11 +50,9 @@ async function stream(wrappers: readonly Host[]): Promise<void> {
 
 const toB = (): Promise<Echo> => Echo.open(box('a'), box('b'), box('b').address);
 
-for (const state of ['off', 'on'])
+for (const state of ['off', 'on'] as const)
   test(`both cards carry requests and streams with their offloads ${state}`, async () => {
-    const features = ['tx', 'sg', 'tso', 'gso', 'gro'].flatMap((feature) => [feature, state]);
-    for (const { host } of [a, b]) await host.run(['ethtool', '--offload', 'eth0', ...features]);
-    await b.host.run(['ethtool', '--offload', 'eth0', 'rx', state]);
+    await setOffloads(a.host, b.host, state);
     using echo = await toB();
     for (const { host } of [a, b]) await skipsDevice(host, echo);
     await stream([a.host, b.host]);
@@ -109,6 +76,4 @@ test(`a peer with the fast path of ${OLDEST_SUPPORTED} gets and sends the same d
   await stream([a.host]);
 });
 
-test('the kernel has logged no warning', async () => {
-  assert.doesNotMatch(await a.host.run(['dmesg']), /WARNING:|BUG:|hw csum failure/);
-});
+test('the kernel has logged no warning', () => assertNoKernelWarning(a.host));
