@@ -162,7 +162,7 @@ export class HostNetworks {
     if (all === undefined) return [];
     // Read routes before links, so that a bridge created in between cannot have a route yet be missing from the links.
     const foreign = await this.#kernel.foreignRoutes(all);
-    const { links, addresses } = await this.#kernel.read();
+    const { links, addresses } = await this.#kernel.interfaces();
     this.#linksWithoutMac = new Set(links.filter(({ mac }) => mac === null).map(({ name }) => name));
     return placeNetworks(view, this.#nodeId, { links, addresses, foreign });
   }
