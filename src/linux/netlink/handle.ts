@@ -44,6 +44,11 @@ import { parseMessages } from './structs.ts';
 const DUMP_ATTEMPTS = 60;
 const DUMP_PAUSE_MS = { first: 1, max: 100 } as const;
 /**
+ * How much of a dump is read before the event loop gets a turn: half of a full datagram. Most dumps are shorter, and
+ * need no turn.
+ */
+const DUMP_BYTES_PER_TURN = 16 << 10;
+/**
  * The most messages and bytes in one send(). The kernel handles such a batch in about half a millisecond, and even an
  * error for each message fits the receive buffer many times over.
  */
@@ -318,7 +323,9 @@ export class NetlinkHandle {
     this.#send(op, { type, flags: NLM_F.dump, write }, seq);
     cache?.begin();
     const entries: T[] = [];
-    for (let interrupted = false; ; await nextTurn()) {
+    let interrupted = false;
+    let bytesInTurn = 0;
+    for (;;) {
       const datagram = this.#socket.receiveAnswer(op);
       const known = cache?.find(datagram) ?? null;
       let isLast = known?.isLast === true;
@@ -331,6 +338,10 @@ export class NetlinkHandle {
         else cache.add(datagram, found, isLast);
       }
       if (isLast) return interrupted ? 'interrupted' : (cache?.end() ?? entries);
+      bytesInTurn += datagram.length;
+      if (bytesInTurn < DUMP_BYTES_PER_TURN) continue;
+      bytesInTurn = 0;
+      await nextTurn();
     }
   }
 

@@ -1,5 +1,7 @@
 /** Batches and lists that span many datagrams. The benchmark `route-programming` measures how long they take. */
+import { setImmediate } from 'node:timers/promises';
 import { expect, test } from 'vitest';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { localMac } from '../../../src/lib/net/mac.ts';
 import { NOTHING_DESIRED } from '../../../src/linux/desired-state.ts';
@@ -48,6 +50,14 @@ test('a rejected route gets its own error and does not block the other routes', 
     refused.map((op) => ({ op, code: 'ENETUNREACH', text: 'Nexthop has invalid gateway' })),
   );
   expect((await kernel.read()).routes).toHaveLength(routes.length - refused.length);
+});
+
+test('the event loop runs while a long list is read', async () => {
+  const commands = routes.map(({ dst }) => `route add ${dst} via 10.99.1.99 proto bgp`);
+  await using kernel = kernelOf(await loneHost(await lab.namespace('d'), commands));
+  const listed = kernel.foreignRoutes(toCidr('10.32.0.0/11'));
+  expect(await Promise.race([listed, setImmediate('a turn')])).toBe('a turn');
+  expect(await listed).toHaveLength(32 * 256);
 });
 
 test("tsflannel's own FDB entry causes no event, and another program's changes to the entry do", async () => {
