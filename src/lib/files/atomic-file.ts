@@ -49,9 +49,8 @@ async function replaceFile(
   data: string | Uint8Array,
   options: AtomicWriteOptions,
 ): Promise<void> {
-  // Import Node's large crypto module only here: every command loads this file, and few of them need that
-  // module.
-  const { randomBytes } = await import('node:crypto');
+  // Load Node's large crypto module only here: every command loads this file, and few of them need that module.
+  const { randomBytes } = process.getBuiltinModule('node:crypto');
   const directory = dirname(path);
   const temporary = join(directory, `.${basename(path)}.${randomBytes(6).toString('hex')}`);
   try {
