@@ -140,6 +140,11 @@ export class HostFirewall implements Firewall {
   #foreignChecker: Worker | null = null;
   /** The input of the last `apply`; null before the first, and after `remove`. */
   #input: Input | null = null;
+  /**
+   * The reports of changes that wait for the running `apply`; null while none runs. Its last round often covers those
+   * changes, above all its own writes, and no other `apply` could begin sooner.
+   */
+  #deferredReports: Set<() => void> | null = null;
   readonly #alsoShared = new AlsoShared((family) => this.#families[family].main.claim);
   readonly #iptablesRepairs = new RecentRepairs();
   readonly #enqueue = serial();
@@ -235,7 +240,16 @@ export class HostFirewall implements Firewall {
   }
 
   apply(config: FirewallConfig): Promise<Outcome> {
-    return this.#enqueue(() => this.#apply(config));
+    return this.#enqueue(async () => {
+      const reports = new Set<() => void>();
+      this.#deferredReports = reports;
+      try {
+        return await this.#apply(config);
+      } finally {
+        this.#deferredReports = null;
+        for (const report of reports) report();
+      }
+    });
   }
 
   permit(interfaces: readonly OtherInterface[]): Promise<void> {
@@ -254,11 +268,19 @@ export class HostFirewall implements Firewall {
   onChange(listener: () => void): () => void {
     const watch = this.#watch;
     if (watch === null) return () => undefined;
-    return watch.onChange(() => {
+    const report = (): void => {
       // Report every change until a pass has found nothing to repair, because the change may have come after
       // the last read.
       if (watch.takeSettingChange() || watch.hostState() !== this.#settled?.state) listener();
+    };
+    const unsubscribe = watch.onChange(() => {
+      if (this.#deferredReports === null) report();
+      else this.#deferredReports.add(report);
     });
+    return () => {
+      unsubscribe();
+      this.#deferredReports?.delete(report);
+    };
   }
 
   readForeignRules(family: Family): Promise<Ruleset> {

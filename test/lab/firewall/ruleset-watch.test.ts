@@ -3,14 +3,14 @@
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { afterAll, describe, expect, test } from 'vitest';
+import { afterAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { FastPath } from '../../../src/dataplane/fast-path/fast-path.ts';
 import type { Outcome } from '../../../src/linux/firewall/outcome.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { LINUX } from '../../../src/linux/system.ts';
 import { eventually, until } from '../../support/eventually.ts';
 import { inNamespace } from '../../support/lab/in-namespace.ts';
-import type { Host } from '../../support/lab/lab.ts';
+import type { Host, Lab } from '../../support/lab/lab.ts';
 import {
   firewallOn,
   iptables,
@@ -19,6 +19,7 @@ import {
   MEMBERS,
   runTool,
   sysctlsOf,
+  toolsOf,
 } from '../../support/lab/lab-firewall.ts';
 import { useLab } from '../../support/lab/use-lab.ts';
 
@@ -168,6 +169,53 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
     expect(watch.generation()).toBe(before + 1);
     await runTool(host, 'nft delete table ip x');
     expect(watch.generation()).toBe(before + 2);
+  });
+});
+
+describe('a change that the watch announces during a pass', () => {
+  let lab: Lab;
+  useLab(async (made) => {
+    lab = made;
+  });
+
+  /** A firewall whose passes call `onRead` before each read of a sysctl. */
+  async function start(name: string) {
+    const host = await lab.host(name, { l2: await lab.l2(`${name}x`), address: '10.99.1.11/24' });
+    const watch = inNamespace(host.netns, () => RulesetWatch.open());
+    onTestFinished(() => watch.close());
+    const onRead = vi.fn<() => Promise<void>>();
+    const sysctls = sysctlsOf(host);
+    const read = async (key: string): Promise<string | null> => {
+      await onRead();
+      return await sysctls.read(key);
+    };
+    const { firewall } = firewallOn(host, 'nft', watch, null, toolsOf(host, 'nft'), { ...sysctls, read });
+    const seen = { announcements: 0, reports: 0 };
+    firewall.onChange(() => seen.reports++);
+    watch.onChange(() => seen.announcements++);
+    return { host, watch, firewall, onRead, seen };
+  }
+
+  test("is not reported if it is the pass's own write", async () => {
+    const { watch, firewall, onRead, seen } = await start('a');
+    onRead.mockImplementation(async () => {
+      if (!watch.lacksTable(4, 'tsflannel'))
+        await until('a write is announced', () => seen.announcements > 0);
+    });
+    expect(await firewall.apply(CONFIG)).toBe('updated');
+    expect(seen.reports).toBe(0);
+  });
+
+  test('is reported at the end of the pass if that has not read it', async () => {
+    const { host, firewall, onRead, seen } = await start('b');
+    await firewall.apply(CONFIG);
+    onRead.mockImplementationOnce(async () => {
+      const before = seen.announcements;
+      await runTool(host, 'nft flush ruleset');
+      await until('a change is announced', () => seen.announcements > before);
+    });
+    expect(await firewall.apply(CONFIG)).toBe('unchanged');
+    expect(seen.reports).toBe(1);
   });
 });
 
