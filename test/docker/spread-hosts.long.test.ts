@@ -10,7 +10,7 @@ import { CURRENT_COMPOSE } from '../support/docker/compose.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
 import { type DebianEngine, ENGINES, startEngine } from '../support/docker/docker-engine.ts';
 import { listingOf, MovingStore } from '../support/docker/moving-store.ts';
-import { box, SpreadProject } from '../support/docker/spread-project.ts';
+import { box, readKept, SpreadProject } from '../support/docker/spread-project.ts';
 import { allowSsh } from '../support/docker/ssh-logins.ts';
 import { becomes, eventually, until } from '../support/eventually.ts';
 import type { Named } from '../support/lab/cluster.ts';
@@ -78,7 +78,7 @@ async function expectRefusal(
 /** Expects the image that a move has kept to have a file, and no image on that host to have the password. */
 async function expectKept(project: SpreadProject, on: string): Promise<void> {
   const image = `$(docker images -q 'tsflannel-kept:${project.name}-*')`;
-  expect(await project.shell(on, `docker run --rm ${image} cat /own`)).toBe('only-copy\n');
+  expect(await project.shell(on, readKept(image, '/own'))).toBe('only-copy\n');
   const all = `DOCKER_API_VERSION=1.41 docker image inspect $(docker images -aq); docker save ${image}`;
   expect(await project.shell(on, `{ ${all}; } | grep -ac hunter2 || true`)).toBe('0\n');
 }

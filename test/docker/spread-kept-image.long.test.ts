@@ -5,9 +5,9 @@ import { COMPOSE } from '../support/docker/compose.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
 import { ENGINES, startEngine } from '../support/docker/docker-engine.ts';
 import { MovingStore } from '../support/docker/moving-store.ts';
-import { box, SpreadProject } from '../support/docker/spread-project.ts';
+import { box, readKept, SpreadProject } from '../support/docker/spread-project.ts';
 import { allowSsh } from '../support/docker/ssh-logins.ts';
-import { becomes, until } from '../support/eventually.ts';
+import { until } from '../support/eventually.ts';
 import type { Named } from '../support/lab/cluster.ts';
 import { useLab } from '../support/lab/use-lab.ts';
 
@@ -67,7 +67,7 @@ async function expectMoved(project: SpreadProject, keeper = 'a'): Promise<void> 
   expect(await project.exec('b', 'db', 'cat /data/rows')).toBe('newest\n');
   const image = (await keptOn(project, keeper)).trim();
   expect(image).toMatch(/^\S+-[\da-f]{12}$/);
-  expect(await host(keeper).shell(`docker run --rm --network=none ${image} cat /own`)).toBe('only-copy\n');
+  expect(await host(keeper).shell(readKept(image, '/own'))).toBe('only-copy\n');
   expect([await secretsOn('a'), await secretsOn('b')]).toEqual(['', '']);
 }
 
@@ -81,10 +81,34 @@ const failing = (commands: string): string =>
   `case $1 in ${commands}) echo 'no space left' >&2; exit 1;; esac`;
 
 describe('with the classic store', () => {
-  test('the image has no secret of the service', async () => {
-    const project = await started('plain');
+  test('a power cut leaves no image with a secret, and a repeat leaves only the kept image', async () => {
+    const project = await started('cut');
+    const marker = `${project.directory('a')}/cut`;
+    // SIGKILL keeps the script from cleaning up, and the marker keeps the new host from it.
+    const cut = `$real "$@"; touch ${marker}; kill -KILL -$(ps -o pgid= $$ | xargs)`;
+    const script = `test ! -e ${marker} || exit 1; case "$*" in commit*.unfinished|import*.unfinished) ${cut};; esac`;
+    await withDocker('a', script, () => project.shell('b', `! ${MOVE}`));
+    expect([await keptOn(project, 'a'), await secretsOn('a')]).toEqual([
+      expect.stringMatching(/\.unfinished\n$/),
+      '',
+    ]);
+
     await project.shell('b', MOVE);
     await expectMoved(project);
+    expect(await host('a').shell('docker ps --all; docker images')).not.toContain('helper');
+  });
+
+  test("the image has the container's own files with their owners, and no file of its image or volume", async () => {
+    const project = await started('plain');
+    const script = 'chown 70:71 /own; mkdir -m 700 /dir; ln -s /own /dir/link; rm /bin/nc; mkfifo /pipe';
+    await project.exec('a', 'db', `busybox sh -ec '${script}'`);
+    await project.shell('b', MOVE);
+    await expectMoved(project);
+    const listing = await host('a').shell(
+      `id=$(docker create ${(await keptOn(project, 'a')).trim()} none); docker export $id | tar -tv --numeric-owner; docker rm $id`,
+    );
+    expect(listing).toMatch(/^drwx------ .* dir\/$.* dir\/link -> \/own$.* 70\/71 [^\n]* own$/ms);
+    expect(listing).not.toMatch(/busybox|rows/);
   });
 
   test('an old host that fills up during the move leaves the files to the new one', async () => {
@@ -93,7 +117,7 @@ describe('with the classic store', () => {
     const resize = (size: string): string => `mount -o remount,size=${size} ${root}`;
     // Without its pages, the removal of the container could not free the space for a placeholder.
     await project.exec('a', 'db', 'busybox head -c 2000000 /dev/zero >/log');
-    const fill = `[ $1 != commit ] || ${resize(`$(df --output=used -k ${root} | tail -n 1 | xargs)k`)}`;
+    const fill = `[ $1 != cp ] || ${resize(`$(df --output=used -k ${root} | tail -n 1 | xargs)k`)}`;
     const output = await withDocker('a', fill, () => project.shell('b', MOVE));
     await run(['sh', '-c', resize('50%')]);
     expect(output).toMatch(/a cannot keep them.*no space left.*This host keeps its own files/s);
@@ -102,8 +126,7 @@ describe('with the classic store', () => {
 
   test('if neither host can keep the files, the service runs again, and no image is left', async () => {
     const project = await started('failed');
-    const truncated = `[ $1 != export ] || { $real "$@" | head -c 1024; echo 'cut off' >&2; exit 1; }`;
-    const script = `${failing('load')}; ${truncated}`;
+    const script = `case $1 in cp|export) $real "$@" | head -c 1024; echo 'cut off' >&2; exit 1;; esac`;
     expect(await withDocker('a', script, () => project.shell('b', `! ${MOVE}`))).toContain('runs on a again');
     expect([await keptOn(project, 'a'), await keptOn(project, 'b'), await secretsOn('a')]).toEqual([
       '',
@@ -112,19 +135,10 @@ describe('with the classic store', () => {
     ]);
   });
 
-  test('a commit that outlasts the connection is deleted', async () => {
-    const project = await started('late');
-    // The signal is the one that the script's process group gets after a lost connection.
-    const script = `[ $1 != commit ] || { kill -TERM -$(ps -o pgid= $PPID | xargs); $real "$@"; touch ${project.directory('a')}/committed; exit; }`;
-    await withDocker('a', script, () => project.shell('b', `${MOVE} || true`));
-    await project.shell('a', 'test -e committed');
-    await becomes('the secrets', () => secretsOn('a'), '');
-  });
-
   test('a complete copy is used without a second image', async () => {
     const project = await started('resumed');
     await copyOnly(project);
-    await withDocker('a', failing('commit|export'), () => project.shell('b', MOVE));
+    await withDocker('a', failing('cp|export'), () => project.shell('b', MOVE));
     await expectMoved(project);
   });
 
@@ -135,7 +149,7 @@ describe('with the classic store', () => {
       await host('a').shell(`docker rmi ${await keptOn(project, 'a')}`);
     };
     await copyWithoutImage();
-    const output = await withDocker('a', failing('commit|export'), () => project.shell('b', `! ${MOVE}`));
+    const output = await withDocker('a', failing('cp|export'), () => project.shell('b', `! ${MOVE}`));
     expect(output).toContain('runs on a again');
     await copyWithoutImage();
     await project.shell('b', MOVE);

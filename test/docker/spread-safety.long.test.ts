@@ -6,7 +6,7 @@ import { expect, test } from 'vitest';
 import { COMPOSE, CURRENT_COMPOSE } from '../support/docker/compose.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
 import { ENGINES } from '../support/docker/docker-engine.ts';
-import { box, SpreadProject } from '../support/docker/spread-project.ts';
+import { box, readKept, SpreadProject } from '../support/docker/spread-project.ts';
 import { allowSsh } from '../support/docker/ssh-logins.ts';
 import { until } from '../support/eventually.ts';
 import type { Named } from '../support/lab/cluster.ts';
@@ -54,8 +54,8 @@ test('a move runs the pre_stop hooks, keeps the own files without secrets, and m
   const output = await shop.shell('a', `tsflannel spread ${line} --yes 2>&1`);
   expect(await shop.exec('a', 'db', 'cat /data/rows')).toBe('flushed\n');
 
-  const image = /in the image (\S+)\./.exec(output)?.[1];
-  expect(await shop.shell('b', `docker run --rm ${image} cat /home/db/rows`)).toBe('only-copy\n');
+  const image = /in the image (\S+)\./.exec(output)?.[1] ?? '';
+  expect(await shop.shell('b', readKept(image, '/home/db/rows'))).toBe('only-copy\n');
   expect(
     await shop.shell('b', `docker save ${image} | grep -ac -e hunter2 -e 'compose.project":"shop' || true`),
   ).toBe('0\n');

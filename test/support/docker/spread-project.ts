@@ -24,6 +24,11 @@ export function client(dependency: string, condition: string, more: object = {})
   });
 }
 
+/** A line of the shell that prints a file of an image that a move has kept. Such an image may have no program. */
+export function readKept(image: string, path: string): string {
+  return `id=$(docker create ${image} none); docker cp $id:${path} - | tar -xO; docker rm --volumes $id >/dev/null`;
+}
+
 export class SpreadProject {
   readonly name: string;
   readonly #host: Named<GuideHost>;

@@ -45,9 +45,9 @@ export async function keepingConflicts(
   const copies = engine.hasContainerdStore ? 2 : 1;
   let needed = 0;
   for (const { id, name } of containers) {
-    const method = await methodFor(oldHost, engine, await oldHost.container(id));
+    const { kind } = await methodFor(oldHost, engine, await oldHost.container(id));
     const ownBytes = large.find(({ container }) => container === name)?.bytes ?? 0;
-    needed += SPARE_BYTES + copies * (method === 'export' ? await oldHost.rootBytes(id) : ownBytes);
+    needed += SPARE_BYTES + copies * (kind === 'export' ? await oldHost.rootBytes(id) : ownBytes);
   }
   const free = await oldHost.freeSpace();
   if (needed <= free) return [];
@@ -106,16 +106,18 @@ export async function discardFiles({ docker, oldHost }: Keeper, containers: read
 
 async function methodFor(
   oldHost: Pick<OldHost, 'image'>,
-  { hasContainerdStore }: Engine,
+  { hasContainerdStore, usesMetacopy }: Engine,
   container: RemoteContainer,
 ): Promise<Method> {
-  if (!hasContainerdStore) return 'reload';
+  const { layer } = container;
+  if (!hasContainerdStore)
+    return layer === undefined || usesMetacopy ? { kind: 'export' } : { kind: 'layer', directory: layer };
   // A rebuild deletes the container's image from that store, and a commit needs it.
   const image = await oldHost.image(container.imageId);
-  if (image === null || !canBlank(container)) return 'export';
+  if (image === null || !canBlank(container)) return { kind: 'export' };
   // A commit writes the container's command into the image's history.
   const hasOwnCommand = container.command.length > 0 && !isDeepStrictEqual(container.command, image.command);
-  return hasOwnCommand ? 'export' : 'commit';
+  return { kind: hasOwnCommand ? 'export' : 'commit' };
 }
 
 /** Streams all files of a container into an image on this host. */

@@ -1,30 +1,29 @@
 /**
  * The names of the image that keeps an old container's own files, and the scripts that create it. Pure.
  *
- * The image gets none of the container's variables, labels, commands or health check, because any of them may be a secret.
- * It gets its name last, so an image of that name is complete.
+ * No image ever gets the container's variables, labels, commands or health check, because any of them may be a secret.
+ * The image gets its name last, so an image of that name is complete.
  */
 import { KEPT_REPOSITORY } from '../../../config/domain.ts';
 import { shellWord } from '../../../lib/text/shell-word.ts';
 import type { RemoteContainer } from './old-host.ts';
+import { IMPORT_EMPTY, readOnlyMount } from './reader.ts';
 
 /** The most characters of a container's name that fit into an image's tag, beside its id and a suffix. */
 const TAG_NAME_LENGTH_MAX = 100;
-/** A template of `docker image inspect` for the configuration in an archive that `docker load` reads. */
-const CONFIG_FORMAT =
-  '{"created":{{json .Created}},"os":"linux","architecture":{{json .Architecture}},"config":{},"rootfs":{"type":"layers","diff_ids":{{json .RootFS.Layers}}}}';
 /** The keys that a Dockerfile instruction takes literally. */
 const PLAIN_KEY = /^[\w./:@[\]-]+$/;
 
 export type Named = Pick<RemoteContainer, 'name' | 'id'>;
 
 /**
- * - `commit` overwrites the container's settings, which is enough in containerd's store.
- * - `reload` loads the layers of a commit with an empty configuration, because the classic store also records the
- *   container's settings as they were.
+ * - `layer` imports the directory of the container's writable layer. It is for the classic store, whose commits record
+ *   the container's settings.
+ * - `commit` overwrites those settings, which is enough in containerd's store.
  * - `export` copies the files of the container's image too, so it takes more time and space.
  */
-export type Method = 'commit' | 'reload' | 'export';
+export type Method =
+  { readonly kind: 'layer'; readonly directory: string } | { readonly kind: 'commit' | 'export' };
 
 export function keptImage({ name, id }: Named): string {
   return `${KEPT_REPOSITORY}:${name.slice(0, TAG_NAME_LENGTH_MAX)}-${id.slice(0, 12)}`;
@@ -40,15 +39,12 @@ export function canBlank({ variables, labels }: RemoteContainer): boolean {
   return [...variables, ...labels].every((key) => PLAIN_KEY.test(key));
 }
 
-/**
- * The script that creates the image of a stopped container, and deletes the unfinished one however it ends. `setsid` keeps
- * signals from a commit, which Docker would finish without its client, and so after that deletion.
- */
+/** The script that creates the image of a stopped container, and cleans up however it ends. */
 export function keepScript(container: RemoteContainer, method: Method): string {
-  const steps = { commit: commitSteps, reload: reloadSteps, export: exportSteps }[method];
-  const cleanup = `{ setsid ${cleanupScript(container)}; } >/dev/null 2>&1 || :; rm -rf "$files"`;
-  return `set -e; files=; trap ${shellWord(cleanup)} EXIT; trap 'exit 1' HUP PIPE TERM
-    ${steps(container)}`;
+  const cleanup = `{ ${cleanupScript(container)}; } >/dev/null 2>&1 || :`;
+  return `set -e; trap ${shellWord(cleanup)} EXIT; trap 'exit 1' HUP PIPE TERM
+    ${creationSteps(container, method)}
+    ${finishScript(container)}`;
 }
 
 /** The script that gives an unfinished image its name. */
@@ -57,10 +53,10 @@ export function finishScript(container: Named): string {
   return `docker tag ${shellWord(unfinished)} ${shellWord(keptImage(container))} && ${removal([unfinished])}`;
 }
 
-/** The script that deletes an unfinished image. On a full disk a commit may get no name, so its label counts too. */
+/** The script that deletes all that `keepScript` creates on the way to the image. */
 export function cleanupScript(container: Named): string {
-  const nameless = `docker images --quiet --filter=dangling=true --filter=label=${KEPT_REPOSITORY}=${container.id}`;
-  return `${removal([unfinishedImage(container)])} $(${nameless})`;
+  const helper = helperOf(container);
+  return `docker rm ${helper}; ${removal([helper, unfinishedImage(container)])}`;
 }
 
 export function discardScript(containers: readonly Named[]): string {
@@ -71,7 +67,31 @@ function removal(images: readonly string[]): string {
   return `docker rmi --no-prune ${images.map(shellWord).join(' ')}`;
 }
 
-function commitSteps(container: RemoteContainer): string {
+/** The name of the container through which `layer` reads, and of its empty image. */
+function helperOf({ id }: Named): string {
+  return `${KEPT_REPOSITORY}-helper-${id.slice(0, 12)}`;
+}
+
+function creationSteps(container: RemoteContainer, method: Method): string {
+  switch (method.kind) {
+    case 'layer':
+      return layerSteps(container, method.directory);
+    case 'commit':
+      return commitStep(container);
+    case 'export':
+      return importStep(container, `docker export ${container.id}`);
+  }
+}
+
+/** Only root may read the directory, but `docker cp` reads the mounts of a container, even of one that has never run. */
+function layerSteps(container: Named, directory: string): string {
+  const helper = helperOf(container);
+  return `${IMPORT_EMPTY} ${helper}
+    docker create --name=${helper} --pull=never --network=none ${readOnlyMount(directory, '/layer')} ${helper} none
+    ${importStep(container, `docker cp ${helper}:/layer/. -`)}`;
+}
+
+function commitStep(container: RemoteContainer): string {
   const { id, variables, labels } = container;
   // Docker fills an empty command or entry point from the container, but runs `[""]` as no entry point.
   const changes = [
@@ -81,27 +101,10 @@ function commitSteps(container: RemoteContainer): string {
     'CMD ["sh"]',
     'HEALTHCHECK NONE',
   ].map((change) => shellWord(`--change=${change}`));
-  return `made=$(setsid docker commit ${changes.join(' ')} ${id} ${shellWord(unfinishedImage(container))})
-    docker tag "$made" ${shellWord(keptImage(container))}`;
+  return `docker commit ${changes.join(' ')} ${id} ${shellWord(unfinishedImage(container))}`;
 }
 
-/**
- * `docker load` reads no layer that it has already, so the archive needs none. Its files are in memory, because a disk
- * on which root can still write may be full for the SSH user.
- */
-function reloadSteps(container: RemoteContainer): string {
-  const manifest = `[{"Config":"config","RepoTags":["${keptImage(container)}"],"Layers":{{json .RootFS.Layers}}}]`;
-  const label = shellWord(`--change=LABEL ${KEPT_REPOSITORY}=${container.id}`);
-  return `made=$(setsid docker commit ${label} ${container.id} ${shellWord(unfinishedImage(container))})
-    files=$(mktemp -d -p /dev/shm || mktemp -d)
-    docker image inspect --format ${shellWord(CONFIG_FORMAT)} "$made" >"$files/config"
-    docker image inspect --format ${shellWord(manifest)} "$made" >"$files/manifest.json"
-    tar -C "$files" -cf - config manifest.json | docker load
-    ${removal([unfinishedImage(container)])}`;
-}
-
-/** Docker imports a truncated archive too, so a failed export ends the script. */
-function exportSteps(container: RemoteContainer): string {
-  return `made=$({ docker export ${container.id} || kill $$; } | docker import - ${shellWord(unfinishedImage(container))})
-    docker tag "$made" ${shellWord(keptImage(container))}`;
+/** Imports the archive that `command` prints. Docker imports a truncated one too, so a failed command ends the script. */
+function importStep(container: Named, command: string): string {
+  return `{ ${command} || kill $$; } | docker import - ${shellWord(unfinishedImage(container))}`;
 }

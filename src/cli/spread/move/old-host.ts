@@ -11,6 +11,7 @@ import {
   openObject,
   optional,
   string,
+  stringMap,
   text,
 } from '../../../lib/text/strict-json.ts';
 import { PLACEHOLDER_IMAGE, type Placeholder, placeholderLabel } from '../../../services/data/placeholder.ts';
@@ -45,6 +46,8 @@ export interface RemoteContainer extends ComposeContainer {
   readonly labels: readonly string[];
   /** The container paths that are declared as volumes without a source, mostly by the image's `VOLUME` instructions. */
   readonly imageVolumes: readonly string[];
+  /** The directory of its writable layer; undefined unless the storage driver is overlay2. */
+  readonly layer: string | undefined;
 }
 
 export interface Engine {
@@ -55,6 +58,8 @@ export interface Engine {
   readonly remapsUsers: boolean;
   /** Whether it keeps its images in containerd, and not in its classic store. */
   readonly hasContainerdStore: boolean;
+  /** Whether a writable layer may have a file's metadata without its content. */
+  readonly usesMetacopy: boolean;
 }
 
 const containerId = text(/^[0-9a-f]{64}$/);
@@ -71,6 +76,7 @@ const details = openObject({
     Labels: anyObject,
     Volumes: optional(nullable(anyObject)),
   }),
+  GraphDriver: optional(nullable(openObject({ Name: string, Data: nullable(stringMap) }))),
 });
 const listedMount = openObject({
   Type: string,
@@ -96,7 +102,7 @@ const sizes = openObject({ SizeRootFs: optional(number) });
 const volumeList = openObject({ Volumes: nullable(array(parseVolume)) });
 
 function remoteContainer(value: unknown): RemoteContainer {
-  const { Id, Image, Config } = details(value);
+  const { Id, Image, Config, GraphDriver } = details(value);
   return {
     ...parseContainer(value),
     id: Id,
@@ -106,6 +112,7 @@ function remoteContainer(value: unknown): RemoteContainer {
     variables: (Config.Env ?? []).map((variable) => variable.replace(/=.*/s, '')),
     labels: Object.keys(Config.Labels),
     imageVolumes: Object.keys(Config.Volumes ?? {}),
+    layer: GraphDriver?.Name === 'overlay2' ? GraphDriver.Data?.['UpperDir'] : undefined,
   };
 }
 
@@ -147,12 +154,14 @@ export class OldHost implements AsyncDisposable {
     this.#login ??= this.#api.open();
     await this.#login;
     const info = await this.#api.json('/info', information);
+    const driver = new Map(info.DriverStatus?.map(([key, value]) => [key, value]));
     return {
       id: info.ID,
       now: Date.parse(info.SystemTime) / 1_000,
       rootDirectory: info.DockerRootDir,
       remapsUsers: remapsUsers(info.SecurityOptions),
-      hasContainerdStore: info.DriverStatus?.flat().includes('io.containerd.snapshotter.v1') ?? false,
+      hasContainerdStore: driver.get('driver-type') === 'io.containerd.snapshotter.v1',
+      usesMetacopy: driver.get('Using metacopy') === 'true',
     };
   }
 

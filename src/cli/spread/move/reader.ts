@@ -23,6 +23,11 @@ const OPTIONS: readonly string[] = [
   '--cap-drop=ALL --cap-add=DAC_READ_SEARCH --cap-add=SYS_ADMIN',
 ];
 
+/** The option of `docker run` that mounts a path of the host, as a word of the shell. Its value is a line of CSV. */
+export function readOnlyMount(path: string, target: string): string {
+  return shellWord(`--mount=type=bind,readonly,"source=${path.replaceAll('"', '""')}",target=${target}`);
+}
+
 /** A volume or directory on the old host. */
 export interface Origin {
   /** The path for the commands of `start`. */
@@ -53,10 +58,7 @@ export class Reader implements AsyncDisposable {
     const id = randomBytes(6).toString('hex');
     const name = `${REPOSITORY}-${id}`;
     const image = `${REPOSITORY}:${id}`;
-    // The value of --mount is a line of CSV.
-    const mounts = paths.map((path, index) =>
-      shellWord(`--mount=type=bind,readonly,"source=${path.replaceAll('"', '""')}",target=/data/${index}`),
-    );
+    const mounts = paths.map((path, index) => readOnlyMount(path, `/data/${index}`));
     const script = [
       // A power cut leaves an image behind. Docker keeps those that are in use.
       `docker rmi $(docker images --format '{{.Repository}}:{{.Tag}}' ${REPOSITORY}) >/dev/null 2>&1`,

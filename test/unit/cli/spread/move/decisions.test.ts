@@ -58,6 +58,7 @@ function old(
     variables: [],
     labels: [],
     imageVolumes: [],
+    layer: undefined,
     ...more,
   };
 }
