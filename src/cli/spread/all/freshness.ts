@@ -2,17 +2,16 @@
 import { isAbsolute } from 'node:path';
 import { EXIT, TsflannelError } from '../../../lib/errors.ts';
 import type { Environment } from '../../options.ts';
-import type { ComposeContainer, Docker } from '../host/docker.ts';
-import { REFRESHING_POLICY } from '../move/images.ts';
+import type { ComposeContainer, Docker, Image } from '../host/docker.ts';
 import { buildersOf } from '../project/override.ts';
 import { localServices, type PlacedService, type Placement } from '../project/placement.ts';
-import { imageOf, keysOf } from '../project/project.ts';
+import { imageOf, keysOf, refreshMsOf } from '../project/project.ts';
 import type { Ledger } from './files/ledger.ts';
 import type { Item, Tree } from './files/tree.ts';
 import { contextsOf, covers, digestOf, type Usage } from './files/usage.ts';
 
 export interface FreshnessInput {
-  readonly docker: Pick<Docker, 'image' | 'compose'>;
+  readonly docker: Pick<Docker, 'image' | 'compose' | 'yaml'>;
   readonly placement: Placement;
   readonly tree: Tree;
   readonly usage: Usage;
@@ -23,23 +22,24 @@ export interface FreshnessInput {
 
 export class Freshness {
   readonly #input: FreshnessInput;
-  readonly #imageIds = new Map<string, Promise<string | undefined>>();
+  readonly #images = new Map<string, Promise<Image | null>>();
 
   constructor(input: FreshnessInput) {
     this.#input = input;
   }
 
   async hasImage(service: PlacedService): Promise<boolean> {
-    return (await this.#imageId(service)) !== undefined;
+    return (await this.#image(service)) !== null;
   }
 
   /** Whether a service's image is to be built, because it is not the one that was built last, or what it is built from has changed. */
   async needsBuild(service: PlacedService): Promise<boolean> {
     const { placement, usage, ledger, pending } = this.#input;
+    if (await this.#followsRegistry(service)) return false;
     for (const builder of buildersOf(placement, service)) {
       const roots = await usage.contexts(builder);
       const built = ledger.current.builds.find((each) => each.service === builder.key);
-      if (built === undefined || built.image !== (await this.#imageId(builder))) return true;
+      if (built === undefined || built.image !== (await this.#image(builder))?.id) return true;
       if (
         pending().some((path) => covers(roots, path)) ||
         built.digest !== (await this.#buildDigest(builder))
@@ -56,18 +56,20 @@ export class Freshness {
   async fetch(variables: Environment, moving: readonly string[]): Promise<boolean> {
     const { placement, ledger } = this.#input;
     const services = localServices(placement);
-    const isRefreshed = ({ image, pull_policy = '' }: PlacedService): boolean =>
-      image !== undefined && REFRESHING_POLICY.test(pull_policy);
     const pulled: PlacedService[] = [];
-    for (const service of services.filter(({ key }) => !moving.includes(key))) {
-      const isPullable = buildersOf(placement, service).length === 0 && service.pull_policy !== 'never';
-      if (isRefreshed(service) || (isPullable && !(await this.hasImage(service)))) pulled.push(service);
-    }
-    if (pulled.length > 0) await this.#compose(['pull', '--', ...keysOf(pulled)], variables);
+    for (const service of services)
+      if (!moving.includes(service.key) && (await this.#needsPull(service))) pulled.push(service);
+    // An image that can be built need not be in its registry.
+    const groups = Map.groupBy(pulled, (service) => buildersOf(placement, service).length > 0);
+    for (const [isBuildable, some] of groups)
+      await this.#compose(
+        ['pull', ...(isBuildable ? ['--ignore-pull-failures'] : []), '--', ...keysOf(some)],
+        variables,
+      );
 
     const digests = new Map<PlacedService, string>();
     for (const service of services) {
-      if (isRefreshed(service) && (await this.hasImage(service))) continue;
+      if (await this.#followsRegistry(service)) continue;
       const builders = buildersOf(placement, service);
       const isForced = service.pull_policy === 'build' || builders.some((each) => this.#isUntracked(each));
       if (isForced || (await this.needsBuild(service)))
@@ -78,7 +80,7 @@ export class Freshness {
       await this.#compose(['build', '--', ...keys], variables);
       const builds = ledger.current.builds.filter(({ service }) => !keys.includes(service));
       for (const [builder, digest] of digests)
-        builds.push({ service: builder.key, digest, image: (await this.#imageId(builder)) ?? '' });
+        builds.push({ service: builder.key, digest, image: (await this.#image(builder))?.id ?? '' });
       await ledger.save({ builds });
     }
     for (const service of services.filter(({ key }) => !moving.includes(key)))
@@ -102,30 +104,52 @@ export class Freshness {
     const roots = await usage.mounts(service);
     if (pending().some((path) => covers(roots, path))) return true;
     const items = await usage.list(roots);
+    const digest = await this.#mountDigest(service, items);
     return running.some(({ name, startedAt }) => {
       const start = ledger.current.starts.find(
         (each) => each.container === name && each.startedAt === startedAt,
       );
       // For a container that something else has started, only the times tell.
       if (start === undefined) return items.some(({ changedAtMs }) => changedAtMs > Date.parse(startedAt));
-      return start.digest !== this.#mountDigest(service, items);
+      return start.digest !== digest;
     });
   }
 
   /** A value that changes with the files that a service mounts. */
   async mountDigest(service: PlacedService): Promise<string> {
     const { usage } = this.#input;
-    return this.#mountDigest(service, await usage.list(await usage.mounts(service)));
+    return await this.#mountDigest(service, await usage.list(await usage.mounts(service)));
   }
 
-  #mountDigest({ configs }: PlacedService, items: readonly Item[]): string {
-    const used = this.#input.placement.configs.filter(({ key }) =>
-      configs.some(({ source }) => source === key),
+  /** A config or secret may come from the Compose file or from a variable, and not from a file. */
+  async #mountDigest({ configs, secrets }: PlacedService, items: readonly Item[]): Promise<string> {
+    const { docker, placement, tree } = this.#input;
+    const usedConfigs = placement.configs.filter(({ key }) => configs.some(({ source }) => source === key));
+    const usedSecrets = placement.secrets.filter(({ key }) => secrets.some(({ source }) => source === key));
+    const variables = [...usedConfigs, ...usedSecrets].flatMap(({ environment }) =>
+      environment === undefined ? [] : `\${${environment}:-}`,
     );
-    return digestOf(
-      items,
-      used.map(({ content }) => content),
-    );
+    const values =
+      variables.length === 0
+        ? []
+        : await docker.yaml(tree.directory, placement.name, JSON.stringify(variables));
+    return digestOf(items, [usedConfigs.map(({ content }) => content), values]);
+  }
+
+  /** Whether `up` would pull a service's image. `compose pull` itself ignores the interval of a policy. */
+  async #needsPull(service: PlacedService): Promise<boolean> {
+    const image = await this.#image(service);
+    const refreshMs = refreshMsOf(service);
+    if (refreshMs !== undefined) return refreshMs === 0 || Date.now() - (image?.taggedAtMs ?? 0) >= refreshMs;
+    const isBuildable = buildersOf(this.#input.placement, service).length > 0;
+    return image === null && !isBuildable && service.pull_policy !== 'never';
+  }
+
+  /** Whether a service's policy prefers its registry to a build, and its image is not one that was built here. */
+  async #followsRegistry(service: PlacedService): Promise<boolean> {
+    if (refreshMsOf(service) === undefined) return false;
+    const image = await this.#image(service);
+    return image !== null && !this.#input.ledger.current.builds.some((each) => each.image === image.id);
   }
 
   async #buildDigest(builder: PlacedService): Promise<string> {
@@ -133,17 +157,14 @@ export class Freshness {
     return digestOf(await usage.list(await usage.contexts(builder)), builder.build?.settings);
   }
 
-  #imageId(service: PlacedService): Promise<string | undefined> {
+  #image(service: PlacedService): Promise<Image | null> {
     const { docker, placement } = this.#input;
-    return this.#imageIds.getOrInsertComputed(
-      imageOf(placement, service),
-      async (name) => (await docker.image(name))?.id,
-    );
+    return this.#images.getOrInsertComputed(imageOf(placement, service), (name) => docker.image(name));
   }
 
   async #compose(words: readonly string[], variables: Environment): Promise<void> {
     await this.#input.docker.compose(words, variables);
-    this.#imageIds.clear();
+    this.#images.clear();
   }
 
   /** Whether a build reads something whose changes are not seen here, so that only Docker's cache can tell. */

@@ -120,6 +120,7 @@ const imageInspection = openObject({
   Id: string,
   Created: optional(nullable(string)),
   RepoDigests: texts,
+  Metadata: optional(nullable(openObject({ LastTagTime: optional(string) }))),
   RootFS: openObject({ Layers: texts }),
   Config: openObject({ Volumes: optional(nullable(anyObject)), Env: texts, Entrypoint: texts, Cmd: texts }),
 });
@@ -141,6 +142,8 @@ export type Volume = Parsed<typeof parseVolume>;
 export interface Image {
   readonly id: string;
   readonly createdAt: string;
+  /** When it last got a name on this host; long ago if Docker has not recorded that. */
+  readonly taggedAtMs: number;
   /** Its names in registries, as `REPOSITORY@sha256:…`. */
   readonly digests: readonly string[];
   /** The paths that it declares as volumes. */
@@ -400,10 +403,11 @@ function mountsIn({ Mounts, HostConfig }: Parsed<typeof inspection>): readonly C
 
 /** Parses an entry of `docker image inspect`. Throws DecodeError. */
 export function parseImage(value: unknown): Image {
-  const { Id, Created, RepoDigests, RootFS, Config } = imageInspection(value);
+  const { Id, Created, Metadata, RepoDigests, RootFS, Config } = imageInspection(value);
   return {
     id: Id,
     createdAt: Created ?? '',
+    taggedAtMs: Date.parse(Metadata?.LastTagTime ?? '') || 0,
     digests: RepoDigests ?? [],
     volumes: Object.keys(Config.Volumes ?? {}),
     command: Config.Cmd ?? [],

@@ -6,11 +6,8 @@ import { withoutOverride } from '../host/survey.ts';
 import type { ProjectFiles } from '../project/files.ts';
 import { buildersOf } from '../project/override.ts';
 import { localServices, type PlacedService, type Placement } from '../project/placement.ts';
-import { imageOf, keysOf } from '../project/project.ts';
+import { imageOf, keysOf, refreshMsOf } from '../project/project.ts';
 import type { OldHost, RemoteContainer } from './old-host.ts';
-
-/** The values of `pull_policy` with which a start may replace an image that is present. */
-export const REFRESHING_POLICY: RegExp = /^(always|daily|weekly|every_)/;
 
 /**
  * Whether two images have the same content, or are one image's variants for two platforms. Their ids do not tell,
@@ -87,7 +84,7 @@ export async function provideImages(
     const isMissing = async (): Promise<boolean> => (await docker.image(name)) === null;
     const builders = keysOf(buildersOf(placement, service));
     if (await isMissing()) await pullOld(service, name);
-    if (REFRESHING_POLICY.test(service.pull_policy ?? '') || (await isMissing()))
+    if (refreshMsOf(service) !== undefined || (await isMissing()))
       await run('pull', ...(builders.length > 0 ? ['--ignore-pull-failures'] : []), '--', service.key);
     if (builders.length > 0 && (await isMissing())) await run('build', '--', ...builders);
     if (await isMissing())

@@ -130,8 +130,8 @@ export const parseProject = section({
   name: string,
   services: keyed(serviceWithWords),
   jobs: keyed(section({})),
-  secrets: keyed(section({ file: optional(path) })),
-  configs: keyed(section({ file: optional(path), content: optional(string) })),
+  secrets: keyed(section({ file: optional(path), environment: optional(string) })),
+  configs: keyed(section({ file: optional(path), content: optional(string), environment: optional(string) })),
   volumes: keyed(section({ ...resourceFields, labels: optional(stringMap) })),
   networks: keyed(
     section({
@@ -155,6 +155,22 @@ export function keysOf(items: readonly { readonly key: string }[]): readonly str
 
 export function scaleOf({ scale, deploy }: Service): number {
   return scale ?? deploy?.replicas ?? 1;
+}
+
+const UNIT_SECONDS: Readonly<Record<string, number>> = { w: 604_800, d: 86_400, h: 3_600, m: 60, s: 1 };
+const NAMED_POLICIES: Readonly<Record<string, string>> = {
+  always: 'every_0s',
+  daily: 'every_1d',
+  weekly: 'every_1w',
+};
+
+/** The age from which `pull_policy` has a present image pulled again; undefined if it never does. */
+export function refreshMsOf({ image, pull_policy = '' }: Service): number | undefined {
+  const policy = NAMED_POLICIES[pull_policy] ?? pull_policy;
+  if (image === undefined || !policy.startsWith('every_')) return undefined;
+  return policy
+    .matchAll(/(\d+)([wdhms])/g)
+    .reduce((ms, [, count, unit = '']) => ms + Number(count) * (UNIT_SECONDS[unit] ?? 0) * 1_000, 0);
 }
 
 export function imageOf(project: Project, { image, key }: Service): string {

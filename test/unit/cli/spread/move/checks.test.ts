@@ -78,6 +78,7 @@ describe('an image', () => {
   const image = (more: Partial<Image>): Image => ({
     id: 'one',
     createdAt: '',
+    taggedAtMs: 0,
     digests: [],
     command: [],
     volumes: [],
