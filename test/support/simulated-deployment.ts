@@ -49,6 +49,8 @@ export interface Run {
   /** Set if the hosts lose power at the end, so that they restore nothing. */
   readonly losesPower?: boolean;
   readonly plan?: (host: string) => Partial<HostPlan>;
+  /** Stands for `--data-from`. */
+  readonly move?: () => Promise<void>;
 }
 
 export class SimulatedDeployment {
@@ -130,7 +132,7 @@ export class SimulatedDeployment {
       lastLine: null,
       sshWords: [],
       isDryRun: run.isDryRun ?? false,
-      move: null,
+      move: run.move ?? null,
     });
   }
 

@@ -177,6 +177,32 @@ describe('the plan', () => {
     expect(shop.questions.slice(1)).toEqual(['b: Old.\nThese containers would change.', 'b: New.']);
     expect(shop.containers.size).toBe(0);
   });
+
+  test('a service that a pulled image recreates needs a question, and is in the report', async () => {
+    const shop = await deployed();
+    let action: 'keep' | 'recreate' = 'keep';
+    const { document } = await shop.deploy({
+      afterStep: (_, step) => {
+        if (step === 'fetch') action = 'recreate';
+      },
+      plan: (host) => ({ actions: host === 'c' ? [{ service: 'db', action, isServing: true }] : [] }),
+    });
+    expect(shop.questions).toEqual(['These containers would change.']);
+    expect(document).toMatchObject({ hosts: [{}, {}, { plan: { recreates: ['db'] } }] });
+  });
+
+  test('a refusal after a move says that the data has moved', async () => {
+    const shop = await deployed();
+    let risks: readonly string[] = [];
+    const run: Run = {
+      plan: (host) => (host === 'a' ? { move: { host: 'c', services: ['db'] } } : { risks }),
+      move: async () => {
+        risks = ['New.'];
+      },
+      agrees: (text) => !text.includes('New'),
+    };
+    await expect(shop.deploy(run)).rejects.toThrow(/c: New\.\nThe data of db has moved to a,/);
+  });
 });
 
 describe('the update', () => {
@@ -186,6 +212,14 @@ describe('the update', () => {
     for (const line of ['a=api,proxy b=api c=db', 'b=api a=api,proxy c=db'])
       await expect(shop.deploy({ line })).rejects.toThrow(/^a: Service api is unhealthy.*api +b +old/s);
     expect(shop.containers.get('api@b')).toBe('v1');
+  });
+
+  test('a host on which a start has failed is not said to run the new container', async () => {
+    const shop = await deployed();
+    const afterStep: Run['afterStep'] = (host, step) => {
+      if (host === 'b' && step === 'start') throw new Error('interrupted');
+    };
+    await expect(shop.deploy({ afterStep })).rejects.toThrow(/api +a +new\napi +b +old or new\n/);
   });
 
   test("a host gets a mounted file only in its service's turn", async () => {

@@ -12,17 +12,11 @@
 import { shortList, TsflannelError, type UserError } from '../../../lib/errors.ts';
 import { type Report, userErrorOf } from '../../text/output.ts';
 import { type Placement, rejectConflicts } from '../project/placement.ts';
+import { Consent, type User } from './consent.ts';
 import type { Shipment, Source } from './files/source.ts';
 import { isWithin } from './files/tree.ts';
 import type { Entry, Host, HostPlan, Request, Response } from './protocol.ts';
-import {
-  dataConflicts,
-  type Membership,
-  type Plans,
-  projectConflicts,
-  type Stage,
-  stagesOf,
-} from './rollout.ts';
+import { dataConflicts, type Membership, type Plans, projectConflicts, stagesOf } from './rollout.ts';
 import {
   actionsDocument,
   editRisks,
@@ -30,7 +24,9 @@ import {
   type HostFiles,
   onHost,
   outcomeText,
+  type Progress,
   planText,
+  risksOf,
 } from './texts.ts';
 
 export interface Target {
@@ -38,14 +34,6 @@ export interface Target {
   readonly id: string;
   readonly isLearner: boolean;
   readonly host: Host;
-}
-
-export interface User {
-  remark(text: string): void;
-  /** Throws TsflannelError (exit 9) unless the user agrees, or has given `--yes`. */
-  confirm(text: string): Promise<void>;
-  /** Like `confirm`, but `--yes` does not count. */
-  confirmInPerson(text: string): Promise<void>;
 }
 
 export interface Deployment {
@@ -109,27 +97,23 @@ export async function deploy(deployment: Deployment): Promise<Report> {
   const shown = await planAll(deployment, peers, null);
   for (const [host, { notices }] of shown) for (const notice of notices) user.remark(onHost(host, notice));
   if (isDryRun) return dryRunReport(deployment, peers, shown, [...edits, ...risksOf(shown)]);
-  user.remark(planText(shown));
-  const confirmed = new Set(risksOf(shown));
-  const hasActions = [...shown.values()].some(({ actions }) =>
-    actions.some(({ action }) => action !== 'keep'),
-  );
-  if (hasActions || confirmed.size > 0)
-    await user.confirm([...confirmed, 'These containers would change.'].join('\n'));
+  const consent = new Consent(user);
+  await consent.obtain(shown);
   const planAgain = async (moved: HostPlan['move']): Promise<Plans> => {
     const plans = await planAll(deployment, peers, moved);
-    const open = risksOf(plans).filter((risk) => !confirmed.has(risk));
-    if (open.length > 0) await user.confirm(open.join('\n'));
-    for (const risk of open) confirmed.add(risk);
+    await consent.obtain(plans);
     return plans;
   };
 
-  let plans = (await prepare(deployment, peers)) ? await planAgain(null) : shown;
-  const here = plans.get(placement.thisHost);
+  const prepared = (await prepare(deployment, peers)) ? await planAgain(null) : shown;
+  const here = prepared.get(placement.thisHost);
   const moved = here?.move ?? null;
+  let plans = prepared;
   if (moved !== null) {
     await deployment.move?.(here?.risks ?? []);
-    plans = await planAgain(moved);
+    plans = await planAgain(moved).catch((error: unknown) => {
+      throw afterMove(error, placement, moved.services);
+    });
   }
   // The old host is first, because its stored placement would start the old data.
   await onEach(
@@ -151,9 +135,17 @@ export async function deploy(deployment: Deployment): Promise<Report> {
     ...(moved === null
       ? []
       : [`Moved ${shortList(moved.services)} from ${moved.host}, which keeps the old data.`]),
-    ...leaveLines(deployment, shown),
+    ...leaveLines(deployment, prepared),
   ];
-  return { document: documentOf(deployment, peers, shown, [...confirmed]), text: lines.join('\n') };
+  return { document: documentOf(deployment, peers, prepared, consent.risks), text: lines.join('\n') };
+}
+
+/** Adds to an error that the data has moved. It replaces the "Nothing was changed" of a declined question. */
+function afterMove(error: unknown, { thisHost }: Placement, services: readonly string[]): TsflannelError {
+  const refusal = userErrorOf(error);
+  const text = `${refusal.text}\nThe data of ${shortList(services)} has moved to ${thisHost}, but the other hosts still have the old placement.`;
+  const fix = refusal.code === 'not-confirmed' ? 'Repeat the command.' : refusal.fix;
+  return new TsflannelError({ ...refusal, text, fix });
 }
 
 /** Runs a task for all hosts at once, and waits for all. Throws one TsflannelError for those that have failed. */
@@ -369,10 +361,9 @@ async function rollOut(
   plans: Plans,
   firstHost: string | undefined,
 ): Promise<void> {
-  const begun: Stage[] = [];
+  const progress: Progress[] = [];
   try {
     for (const stage of stagesOf(deployment.placement, plans, firstHost)) {
-      begun.push(stage);
       await onEach(
         peers.filter(({ name }) => stage.services.has(name)),
         async (peer) => {
@@ -384,23 +375,22 @@ async function rollOut(
               services.flatMap((key) => peer.shipment.mounts.get(key) ?? []),
               false,
             );
+          const step = { host: peer.name, services, isDone: false };
+          if (stage.step !== 'verify') progress.push(step);
           await peer.host.run(stage.step, { services });
+          step.isDone = true;
         },
       );
     }
   } catch (error) {
     const refusal = userErrorOf(error);
-    const text = `${refusal.text}\nThe deployment has stopped:\n${outcomeText(plans, begun)}`;
+    const text = `${refusal.text}\nThe deployment has stopped:\n${outcomeText(plans, progress)}`;
     throw new TsflannelError({
       ...refusal,
       text,
       fix: refusal.fix || 'Correct this, or undo your change, and repeat the command.',
     });
   }
-}
-
-function risksOf(plans: Plans): readonly string[] {
-  return [...plans].flatMap(([host, { risks }]) => risks.map((risk) => onHost(host, risk)));
 }
 
 function hostsToLeave({ placement, cluster }: Deployment, plans: Plans | null): readonly string[] {

@@ -3,7 +3,7 @@ import { groupBy } from '../../../lib/collections/group-by.ts';
 import { shortList } from '../../../lib/errors.ts';
 import { table } from '../../text/format.ts';
 import type { FileChange, HostPlan, ServiceAction } from './protocol.ts';
-import type { Plans, Stage } from './rollout.ts';
+import type { Plans } from './rollout.ts';
 
 const FILES_SHOWN = 50;
 const CHANGE_TEXTS: Readonly<Record<FileChange['change'], string>> = {
@@ -15,6 +15,13 @@ const CHANGE_TEXTS: Readonly<Record<FileChange['change'], string>> = {
 export interface HostFiles {
   readonly directory: string;
   readonly changes: readonly FileChange[];
+}
+
+/** A step that changes the containers of some services on a host, and that has begun. */
+export interface Progress {
+  readonly host: string;
+  readonly services: readonly string[];
+  readonly isDone: boolean;
 }
 
 /** Starts each line with the host that it is about. */
@@ -42,6 +49,10 @@ export function editRisks(files: ReadonlyMap<string, HostFiles>): readonly strin
   });
 }
 
+export function risksOf(plans: Plans): readonly string[] {
+  return [...plans].flatMap(([host, { risks }]) => risks.map((risk) => onHost(host, risk)));
+}
+
 function servicesWith({ actions }: HostPlan, wanted: ServiceAction['action']): readonly string[] {
   return actions.filter(({ action }) => action === wanted).map(({ service }) => service);
 }
@@ -63,14 +74,12 @@ export function planText(plans: Plans): string {
   return table(['HOST', 'STARTS', 'IS RECREATED', 'RUNS AGAIN', 'STOPS'], rows);
 }
 
-/** Says which host runs what after a failure. `begun` are the stages that have run, the failed one included. */
-export function outcomeText(plans: Plans, begun: readonly Stage[]): string {
+/** Says which host runs what after a failure. */
+export function outcomeText(plans: Plans, progress: readonly Progress[]): string {
   const tasks = [...plans].flatMap(([host, { actions }]) =>
     actions.map(({ service, action }) => {
-      const isReached = begun.some(
-        ({ step, services }) => step !== 'verify' && services.get(host)?.includes(service),
-      );
-      return { host, service, state: stateText(action, isReached) };
+      const step = progress.find((each) => each.host === host && each.services.includes(service));
+      return { host, service, state: stateText(action, step) };
     }),
   );
   const rows = [...groupBy(tasks, ({ service }) => service).values()]
@@ -79,8 +88,10 @@ export function outcomeText(plans: Plans, begun: readonly Stage[]): string {
   return table(['SERVICE', 'HOST', 'CONTAINER'], rows);
 }
 
-function stateText(action: ServiceAction['action'], isReached: boolean): string {
+function stateText(action: ServiceAction['action'], step: Progress | undefined): string {
   if (action === 'keep' || action === 'rerun') return 'unchanged';
-  if (isReached) return action === 'stop' ? 'removed' : 'new';
-  return action === 'start' ? 'not started' : 'old';
+  const before = action === 'start' ? 'not started' : 'old';
+  const after = action === 'stop' ? 'removed' : 'new';
+  if (step === undefined) return before;
+  return step.isDone ? after : `${before} or ${after}`;
 }
