@@ -1,6 +1,7 @@
 /** What one host tells `spread --all` about a placement. Pure. */
 import type { ComposeContainer } from '../host/docker.ts';
 import type { Facts } from '../host/facts.ts';
+import { sharedBy } from '../plan/colocation.ts';
 import { formerHosts } from '../plan/moves.ts';
 import { projectContainers } from '../plan/networks.ts';
 import { writtenMounts } from '../plan/orphans.ts';
@@ -58,6 +59,15 @@ export function settledServices(facts: Facts): readonly string[] {
           !facts.placeholders.some((each) => each.service === service.key)),
     )
     .map(({ key }) => key);
+}
+
+/** Adds the local services that use a namespace or the volumes of one in `recreated`, because Compose recreates those too. */
+export function withSharers({ placement }: Facts, recreated: readonly string[]): readonly string[] {
+  const keys = new Set(recreated);
+  for (const key of keys)
+    for (const service of localServices(placement))
+      if (sharedBy(placement, service).some(({ owner }) => owner.key === key)) keys.add(service.key);
+  return [...keys];
 }
 
 /** `recreated` names the services whose containers are replaced. */

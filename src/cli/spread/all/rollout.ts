@@ -104,11 +104,15 @@ export function stagesOf(placement: Placement, plans: Plans, firstHost?: string)
       const hosts = [...new Set(staying.map(({ host }) => host))];
       const isServingOn = (host: string): boolean =>
         staying.some((each) => each.host === host && each.isServing);
-      // The hosts without a working container go first, so that a faulty version never replaces the last good one.
+      const isChangedOn = (host: string): boolean =>
+        staying.some((each) => each.host === host && each.action !== 'keep');
+      // A faulty version must never replace the last good one. So the hosts without a working container go first, and
+      // then those that have this version already, where it may only be running between two crashes.
       const idle = hosts.filter((host) => !isServingOn(host));
       const serving = hosts
         .filter(isServingOn)
-        .toSorted((a, b) => Number(b === firstHost) - Number(a === firstHost));
+        .toSorted((a, b) => Number(b === firstHost) - Number(a === firstHost))
+        .toSorted((a, b) => Number(isChangedOn(a)) - Number(isChangedOn(b)));
       const order = [...(idle.length > 0 ? [idle] : []), ...serving.map((host) => [host])];
       return staying.map((task) => ({
         ...task,

@@ -45,6 +45,7 @@ import {
   droppedHostsOf,
   perHostRisks,
   settledServices,
+  withSharers,
 } from './host-plan.ts';
 import type { Entry, Host, HostPlan, Piece, Request, Response, Step, Steps } from './protocol.ts';
 import { openSite, type Site } from './site.ts';
@@ -207,7 +208,7 @@ export class Worker implements Host, Steps {
       const preview = mover && shown?.move ? { mover, shown } : null;
       this.#lastPlan = { run, files, plan, pending, freshness, preview };
 
-      const recreated = await this.#recreatedServices();
+      const recreated = withSharers(plan, await this.#recreatedServices());
       return {
         ...known,
         refusal: null,
@@ -249,6 +250,8 @@ export class Worker implements Host, Steps {
   /** Carries out the move of the last plan, whose `risks` the user has confirmed. Later plans are without `--data-from`. */
   async move(risks: readonly string[]): Promise<void> {
     const { preview } = this.#planned;
+    // The moved services mount the files that this host has fetched, even if the command ends before `place`.
+    await this.#opened.receiver.commit();
     if (preview !== null) await carryOutMove(preview.mover, preview.shown, risks);
     this.#oldHost = undefined;
   }

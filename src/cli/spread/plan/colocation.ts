@@ -62,7 +62,11 @@ export function colocationConflicts(placement: Placement, cluster: ClusterView):
   return [...conflicts, ...linkConflicts(placement, cluster)];
 }
 
-function sharingConflicts({ services }: Placement, service: PlacedService): readonly Conflict[] {
+/** The services whose namespaces or volumes a service uses. */
+export function sharedBy(
+  { services }: Placement,
+  service: PlacedService,
+): readonly { readonly what: string; readonly owner: PlacedService }[] {
   const shared = [
     { what: 'network namespace', reference: service.network_mode },
     { what: 'PID namespace', reference: service.pid },
@@ -74,9 +78,16 @@ function sharingConflicts({ services }: Placement, service: PlacedService): read
   ];
   return shared.flatMap(({ what, reference }) => {
     const owner = referencedService(services, reference);
-    if (owner === undefined || isBeside(service, owner)) return [];
-    return apart(service, `uses the ${what} of`, owner, 'which works only on one host');
+    return owner === undefined ? [] : { what, owner };
   });
+}
+
+function sharingConflicts(placement: Placement, service: PlacedService): readonly Conflict[] {
+  return sharedBy(placement, service).flatMap(({ what, owner }) =>
+    isBeside(service, owner)
+      ? []
+      : apart(service, `uses the ${what} of`, owner, 'which works only on one host'),
+  );
 }
 
 function dependencyConflicts(

@@ -5,6 +5,7 @@ import {
   dataMovesOf,
   perHostRisks,
   settledServices,
+  withSharers,
 } from '../../../../../src/cli/spread/all/host-plan.ts';
 import type { HostPlan, ServiceAction } from '../../../../../src/cli/spread/all/protocol.ts';
 import { dataConflicts, projectConflicts, stagesOf } from '../../../../../src/cli/spread/all/rollout.ts';
@@ -73,6 +74,19 @@ describe("a host's plan", () => {
     ).toEqual(['web']);
     expect(settledServices(factsOf({ line: 'a', containers: [localContainer('db')] }))).toEqual(['db']);
   });
+
+  test.each([{ network_mode: 'service:db' }, { pid: 'service:db' }, { volumes_from: ['db:ro'] }])(
+    'a service with %o is recreated with db, and so is its own sidecar',
+    (web) => {
+      const more = { log: { network_mode: 'service:web' }, other: {} };
+      const containers = ['db', 'web', 'log', 'other'].map((key) => localContainer(key));
+      expect(withSharers(factsOf({ line: 'a', web, more, containers }), ['db'])).toEqual([
+        'db',
+        'web',
+        'log',
+      ]);
+    },
+  );
 
   test('a finished job runs again, and a stopped server starts', () => {
     const containers = ['db', 'web'].map((key) => localContainer(key, { state: 'stopped', exitCode: 0 }));
@@ -158,6 +172,12 @@ describe('the stages', () => {
     const hosts = { a: 'web:recreate', b: 'web:recreate', c: 'web:recreate!' };
     expect(stages({}, hosts, 'b').slice(0, -1)).toEqual(
       ['c', 'b', 'a'].flatMap((host) => [`start ${host}=web`, `verify ${host}=web`]),
+    );
+  });
+
+  test('a replica that already has the new version is verified before another is replaced', () => {
+    expect(stages({}, { a: 'web:recreate', b: 'web:keep' }).slice(0, -1)).toEqual(
+      ['b', 'a'].flatMap((host) => [`start ${host}=web`, `verify ${host}=web`]),
     );
   });
 
