@@ -79,12 +79,18 @@ describe('spread --all', { timeout: TIMEOUT_MS }, () => {
     ).toEqual(['shop\n', '', '']);
   });
 
-  test("it refuses a foreign directory, a login to another host, an older version and the shell's variables", async () => {
+  test("it refuses a foreign directory, a login to another host, sudo with a password, an older version and the shell's variables", async () => {
     await shop.roots.c.shell(`mkdir ${DIRECTORY}; touch ${DIRECTORY}/other`);
     expect((await shop.spread('a', `${FIRST} --yes`)).output).toContain('host-c: /srv/shop is not empty');
     await shop.roots.c.shell(`rm -r ${DIRECTORY}`);
     expect((await shop.spread('a', `${FIRST} --yes --ssh-host host-b=alice@10.99.1.13`)).output).toContain(
       'host-b: The login leads to host-c.',
+    );
+    await shop.roots.c.shell(
+      "useradd bob; echo bob:secret | chpasswd; echo 'bob ALL=ALL' >/etc/sudoers.d/bob",
+    );
+    expect((await shop.spread('a', `${FIRST} --yes --ssh-host host-c=bob@10.99.1.13`)).output).toMatch(
+      /^tsflannel: host-c: Cannot run tsflannel as root: sudo: a password is required\.\nAdd --ssh-user .*\n1\n$/,
     );
     await shop.roots.b.shell(
       'cd /usr/local/bin; mv tsflannel kept; printf "#!/bin/sh\\nexit 2" >tsflannel; chmod +x tsflannel',

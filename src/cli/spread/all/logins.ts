@@ -23,6 +23,15 @@ const WORKER_SCRIPT: string = [
 const AS_ROOT = `exec $([ "$(id -u)" = 0 ] || echo sudo -n -H) sh -c ${shellWord(WORKER_SCRIPT)}`;
 const NOT_FOUND = 127;
 
+/** The step to take if a login has not started `spread`. */
+function startAdvice({ code, complaint }: Exit): string {
+  if (/\bsudo/.test(complaint))
+    return `Add --${SSH_USER.name} with root, or with a user who may use sudo without a password.`;
+  return code === NOT_FOUND
+    ? 'Link the program into /usr/local/bin there.'
+    : 'Correct this, then repeat the command.';
+}
+
 export class Logins implements Disposable {
   readonly #context: Context;
   readonly #members: readonly Member[];
@@ -85,13 +94,7 @@ export class Logins implements Disposable {
       if (hasStarted || ssh.isLost(exit))
         return failed('The connection was lost, or its "spread" has ended.', 'Repeat the command.');
       if (exit.code === EXIT.usage) return otherVersion();
-      const isMissing = exit.code === NOT_FOUND && !exit.complaint.includes('sudo');
-      return failed(
-        `Cannot run tsflannel as root: ${reasonOf(exit)}.`,
-        isMissing
-          ? 'Link the program into /usr/local/bin there.'
-          : 'Log in as root, or as a user who may use sudo without a password.',
-      );
+      return failed(`Cannot run tsflannel as root: ${reasonOf(exit)}.`, startAdvice(exit));
     };
     return connect(session, {
       remark: (text) => this.#context.output.remark(onHost(name, text)),
@@ -108,14 +111,16 @@ export class Logins implements Disposable {
     const { flags } = this.#context;
     const given = this.#given.get(name);
     if (given !== undefined) return given;
-    // The destination of `--data-from` serves for its host's `spread` too, which saves a second login.
+    // The destination of `--data-from` serves for its host's `spread` too, which saves a second login. That user needs
+    // no sudo, though, so `--ssh-user` comes first.
+    const user = flags.get(SSH_USER);
     const dataFrom = flags.get(DATA_FROM) ?? name;
     const typedHost = dataFrom.replace(/^ssh:\/\/(?:.*@)?\[?(.*?)\]?(?::\d+)?$/, '$1').replace(/.*@/, '');
-    if (dataFrom !== name && [name, publicIp, publicIpv6].includes(typedHost)) return dataFrom;
+    const isSameUser = user === undefined || dataFrom.replace('ssh://', '').startsWith(`${user}@`);
+    if (dataFrom !== name && isSameUser && [name, publicIp, publicIpv6].includes(typedHost)) return dataFrom;
     const address = publicIp ?? publicIpv6;
     if (!address)
       throw usageError(`The address of ${name} is not known.`, `Add --${SSH_HOST.name} ${name}=DESTINATION.`);
-    const user = flags.get(SSH_USER);
     return user === undefined ? address : `${user}@${address}`;
   }
 
