@@ -153,6 +153,7 @@ export const PIECES: readonly Piece[] = [
     description:
       'spread projects through copies, renames, missed placements, moves and the undo, and 200 random steps',
     longOnly: {
+      'docker/spread-all-users': ['integration/cli/spread-all', 'integration/cli/spread-freshness'],
       'docker/spread-changes': ['docker/compose-guide', 'unit/cli/spread/'],
       'docker/spread-data': [
         'unit/cli/spread/',

@@ -27,7 +27,7 @@ export interface GuideHost {
 }
 
 /** `spread` keeps a host's placements in /var/lib, where its agent reads them. */
-function withOwnVarLib(hostDirectory: string, argv: readonly string[]): readonly string[] {
+export function withOwnVarLib(hostDirectory: string, argv: readonly string[]): readonly string[] {
   const own = join(hostDirectory, 'var-lib');
   mkdirSync(own, { recursive: true });
   return [

@@ -1,10 +1,10 @@
-/** Gives the hosts of `composeHosts` a real sshd and an `ssh` with a key, as `spread --data-from` needs them. */
+/** Gives the hosts of `composeHosts` a real sshd and an `ssh` with a key, as `spread --data-from` and `--all` need them. */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { run } from '../command.ts';
 import { until } from '../eventually.ts';
 import type { Named } from '../lab/cluster.ts';
-import type { GuideHost } from './compose-guide.ts';
+import { type GuideHost, withOwnVarLib } from './compose-guide.ts';
 
 /** Unpacked by `need_debian_ssh` of deploy/prepare/prepare.sh. */
 const SSH = '/var/cache/tsflannel-ssh/bookworm/usr';
@@ -32,13 +32,14 @@ export async function allowSsh(
     writeFileSync(join(bin, 'ssh'), `#!/bin/sh\nexec ${SSH}/bin/ssh -F ${shared}/config "$@"\n`, {
       mode: 0o755,
     });
+    const path = `${bin}:${dirname(process.execPath)}:/usr/bin:/bin`;
     const script = `
       mount --bind ${shared}/passwd /etc/passwd && mount -t tmpfs -o mode=755 none /run && mkdir /run/sshd
       LD_LIBRARY_PATH=$(echo ${SSH}/lib/*-linux-gnu) exec ${SSH}/sbin/sshd -D -e -f /dev/null -h ${key} \\
         -o PidFile=none -o StrictModes=no -o AuthorizedKeysFile=${key}.pub \\
-        -o 'SetEnv DOCKER_HOST=${engine.socket} PATH=${bin}:/usr/bin:/bin' 2>>${logOf(host(name))}`;
+        -o 'SetEnv DOCKER_HOST=${engine.socket} TSFLANNEL_RUN_DIR=${agent.runDir} PATH=${path}' 2>>${logOf(host(name))}`;
     writeFileSync(logOf(host(name)), '');
-    agent.host.start(['unshare', '--mount', '--propagation=slave', 'sh', '-ec', script]);
+    agent.host.start(withOwnVarLib(agent.host.directory, ['sh', '-ec', script]));
     await until(`sshd on ${name} listens`, () =>
       readFileSync(logOf(host(name)), 'utf8').includes('listening'),
     );
