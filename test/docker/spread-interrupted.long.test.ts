@@ -115,7 +115,7 @@ test(`a move that is killed after any step loses nothing, and can be repeated, T
     '/stop',
     'first pass',
     'last pass',
-    'docker commit',
+    'kept image',
     'docker create',
     'DELETE',
     'move.json',

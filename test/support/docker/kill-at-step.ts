@@ -64,8 +64,8 @@ function stepAfterScript(ssh: childProcess.ChildProcess): void {
   const end = stdin.end.bind(stdin);
   stdin.end = (script?: unknown) => {
     end(script);
-    // The commit runs beside the last pass, so only its start has a fixed place among the steps.
-    if (String(script).includes('docker commit')) step('docker commit');
+    // The kept image is created beside the last pass, so only its start has a fixed place among the steps.
+    if (String(script).includes('docker tag')) step('the start of the kept image');
     if (String(script).includes('--label=')) ssh.once('exit', () => step('docker create'));
     return stdin;
   };
