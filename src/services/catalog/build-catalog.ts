@@ -19,7 +19,7 @@ import type { LocalContainer } from './local/local-container.ts';
 import { ownedNamesOf } from './local/owned-names.ts';
 import { published } from './local/published.ts';
 import { localPublications } from './local/published-ports.ts';
-import { chooseShared, lacksLabels, type Sharing } from './local/shared-groups.ts';
+import { chooseShared, lacksLabels, type Sharing, stillRunning } from './local/shared-groups.ts';
 import { hostNames } from './name-grammar.ts';
 import { servicesOf } from './services.ts';
 import { withheld, withoutAddresses } from './withheld.ts';
@@ -115,7 +115,7 @@ function ownList(
   previous: HostList | undefined,
 ): HostList {
   const before = previous ?? loggedList(state, nodeId);
-  const groups = sharing?.groups ?? before.groups;
+  const groups = sharing?.groups ?? stillRunning(before.groups, local);
   const roomBytes = identityRoom(state?.identities ?? new Map(), nodeId);
   const identities = localIdentities(local, settings.networks.named, roomBytes, before.identities);
   const publications = localPublications({ nodeId, ports: settings.ports?.list ?? NONE, local, undelivered });

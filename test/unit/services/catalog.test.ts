@@ -73,6 +73,16 @@ describe('proxies', () => {
     expect([listed(catalog), reported(catalog)]).toEqual([['near', 'far'], []]);
   });
 
+  test.each([
+    ['has gone', []],
+    ['has another address', [container('near', '10.6.1.3', { keepsLabels: false })]],
+  ])("do not see the log's container while labels are being read, if it %s", (_, rest) => {
+    const { log, apply } = withFarContainer();
+    apply({ kind: 'set-labels', nodeId: node(1), groups: [group('near', '10.6.1.2')] });
+    const catalog = catalogOf(log.state, [container('next', '10.6.1.2', { keepsLabels: false }), ...rest]);
+    expect([listed(catalog), catalog.own?.groups]).toEqual([['far'], []]);
+  });
+
   test("keep a container under its id when another host repeats that id, and see the other's too", () => {
     const { log, apply } = withFarContainer();
     const before = visibleContainers(catalogOf(log.state, [NEAR]).hosts);

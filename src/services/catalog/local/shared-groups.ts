@@ -4,7 +4,7 @@
  */
 import type { FactsOf } from '../../../api/problems/catalogue.ts';
 import { sizeOf } from '../../../cluster/state/containers/digest.ts';
-import { groupKey } from '../../../cluster/state/containers/label-changes.ts';
+import { groupKey, withContainers } from '../../../cluster/state/containers/label-changes.ts';
 import {
   fitsContainer,
   hasPrefix,
@@ -55,6 +55,20 @@ export function lacksLabels(local: readonly LocalContainer[], networks: readonly
   const wasReadWithout = ({ listing: { details } }: LocalContainer): boolean =>
     details !== null && details.labels === undefined;
   return networks.length > 0 && local.some(wasReadWithout);
+}
+
+/** Earlier groups without the containers that have left their address since, which may be another container's by now. */
+export function stillRunning(
+  groups: readonly LabelGroup[],
+  local: readonly LocalContainer[],
+): readonly LabelGroup[] {
+  const byId = new Map(local.map((container) => [container.id, container.listing]));
+  return groups.flatMap((group) =>
+    withContainers(group, ({ id, address }) => {
+      const listing = byId.get(id);
+      return listing?.isServing === true && listing.addresses.get(group.network) === address;
+    }),
+  );
 }
 
 /**
