@@ -581,7 +581,7 @@ describe('named networks on Docker 20.10 and 28', () => {
         // A pass that was under way at the flush restores only the parts that it had not read yet.
         for (const table of ['tsflannel', 'tsflannel-networks'])
           await host.run(['nft', `list table ip ${table}`]);
-        expect(await host.run(['iptables-save'])).toContain('--mark');
+        expect(await host.run(['iptables-save'])).toContain('--mark 0x40000000');
       });
     await checkMatrix(sites, a);
     await checkMatrix(sites, b);

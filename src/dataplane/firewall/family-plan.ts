@@ -37,6 +37,7 @@ import { type FilterWanted, forwardChainRules, podChain } from './rules/iptables
 import { isRawShared, type RawRules, rawRules } from './rules/iptables/iptables-raw.ts';
 import { type RoutingRules, type RoutingZones, routingRules } from './rules/iptables/routing-filter.ts';
 import {
+  matchesMark,
   mayAcceptForwarded,
   mayDropForwarded,
   mayDropInput,
@@ -49,7 +50,7 @@ import { type FilteredSubnet, subnetFilterChains } from './rules/main/subnet-fil
 import { relayTables } from './rules/relay-table.ts';
 import { routingTable } from './rules/routing-table.ts';
 import { trafficTables } from './rules/traffic-table.ts';
-import { type Variant, variantsOf, withNetworks } from './rules/variants.ts';
+import { type Variant, variantsOf } from './rules/variants.ts';
 
 /** The state of the host in one address family, apart from its rules. */
 export interface FamilyHost {
@@ -119,10 +120,10 @@ export interface ForwardingPlan {
   readonly routingTables: readonly Table[];
   readonly iptables: IptablesWanted;
   /**
-   * The fallback rules for a kernel without the iptables mark match, which only named networks need. Null if this
-   * host has no named networks.
+   * The fallback rules for a kernel without the iptables mark match, which only named networks and the shortcut need. Null
+   * if no rule has that match.
    */
-  readonly withoutNamedNetworks: IptablesWanted | null;
+  readonly withoutMarks: IptablesWanted | null;
 }
 
 export function planFamily(
@@ -211,17 +212,16 @@ export function planForwarding(plan: FamilyPlan, checked: FirewallConfig | null)
   const routingTables = routing.tables;
   if (checked === null || checked.flannelRules) {
     const iptables = { rules: null, raw: null, routing: routing.chains };
-    return { routingTables, iptables, withoutNamedNetworks: null };
+    return { routingTables, iptables, withoutMarks: null };
   }
 
   const iptables = planAccepts(plan, checked, routing.chains);
-  if (tables.lacks)
-    return { routingTables, iptables: withoutModules(iptables, tables), withoutNamedNetworks: null };
+  if (tables.lacks) return { routingTables, iptables: withoutModules(iptables, tables), withoutMarks: null };
 
-  const withoutNamedNetworks = partOf(checked, f).named?.local.length
-    ? { ...iptables, rules: planAccepts(plan, withNetworks(checked, []), null).rules }
+  const withoutMarks = iptables.rules?.some(matchesMark)
+    ? { ...iptables, rules: iptables.rules.filter((rule) => !matchesMark(rule)) }
     : null;
-  return { routingTables, iptables, withoutNamedNetworks };
+  return { routingTables, iptables, withoutMarks };
 }
 
 /**

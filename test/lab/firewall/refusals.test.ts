@@ -208,7 +208,7 @@ test('iptables accepts neither allowed sources nor named networks whose checks w
   await firewall.apply(ENCRYPTED);
   const rules = await runTool(host, 'iptables-save');
   expect(rules).toContain('-s 10.5.0.0/16 -d 10.5.1.0/25 -j ACCEPT');
-  expect(rules).not.toMatch(/192\.168\.1\.0|10\.6\.0\.0|--mark/);
+  expect(rules).not.toMatch(/192\.168\.1\.0|10\.6\.0\.0|--mark 0x40000000/);
   expect(await isolation()).toMatch(/fib daddr oifname "tsfl-\*".* goto tsf-only-bridged/);
 });
 
