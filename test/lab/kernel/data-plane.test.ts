@@ -109,6 +109,8 @@ describe('two hosts on one L2 and one behind a router', () => {
   });
 
   test('reconciling a correct kernel state changes nothing', async () => {
+    // The kernel would confirm these entries five seconds after the last test's ping.
+    await Promise.all([a.host.ip('neigh flush dev docker0'), a.container.ip('neigh flush dev eth0')]);
     const watch = await KernelWatch.start(a.host, WATCHED);
     for (let i = 0; i < 3; i++) await a.reconciler.sync();
     await a.program(HOST_GW);
