@@ -21,6 +21,7 @@ import { NOTHING_WANTED, uplinksOf, type Wanted } from './wanted.ts';
 
 /** The interval of the search for idle connections. */
 const SWEEP_MS = 60_000;
+/** The time without a packet after which the shortcut counts as idle. */
 const IDLE_MS = 1_000;
 
 export interface RunningOptions {

@@ -83,7 +83,8 @@ function functionsOn(hook: Hook): Dump<HookFunction> {
       const found = attributes(data, NFGENMSG_BYTES);
       // Such a kernel names no module either, so every function would look built in.
       if (!found.has(NFNLA_HOOK.functionName)) throw new Error('the kernel is built without CONFIG_KALLSYMS');
-      const [module, info] = [found.get(NFNLA_HOOK.moduleName), found.get(NFNLA_HOOK.info)];
+      const module = found.get(NFNLA_HOOK.moduleName);
+      const info = found.get(NFNLA_HOOK.info);
       return { hook, module: module ? textOf(module) : null, programId: info ? programIdOf(info) : null };
     },
   };

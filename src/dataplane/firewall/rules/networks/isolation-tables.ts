@@ -235,7 +235,7 @@ function forward({ config, family, named, all, strays, vxlan, bridged }: Context
     'ct status dnat accept',
     `ip saddr @tsf-ranges ip daddr @tsf-ranges ${RECORD_AND_DROP}`,
     // Accept ICMP errors from a peer on the path, such as "fragmentation needed". Their source is that peer's own
-    // address, which is outside the network.
+    // address, which is outside the network. A connection on the shortcut has no conntrack entry, so its errors are marked.
     ...['ct state related', hasMark(MARKS.shortcutError)].map(
       (isError) =>
         `ip protocol icmp ${isError} iifname ${anyOf(uplinks(config, family))} oifname ${ANY_BRIDGE} ${MARK_AND_ACCEPT}`,
