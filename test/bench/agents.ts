@@ -7,7 +7,8 @@ import type { Program } from '../support/command.ts';
 import { Agent } from '../support/lab/agent.ts';
 import { type Cluster, fourHosts, leaderOf, startVoters } from '../support/lab/cluster.ts';
 import { Lab } from '../support/lab/lab.ts';
-import { processUsage } from './machine.ts';
+import { ownCpuMs } from './cpu-time.ts';
+import { memoryMb } from './memory.ts';
 import { round, type Summary, summary } from './statistics.ts';
 
 const ROUNDS = 5;
@@ -31,6 +32,7 @@ export interface AgentFigures {
   readonly leaseToRouteMs: Summary | null;
   /** The resident memory of the three voters' agents after they have been idle for 50 s. */
   readonly rssMb: Summary | null;
+  readonly privateMb: Summary | null;
   readonly idleCpuPercent: Summary | null;
   /** The memory and the idle CPU of floor.ts, for comparison. */
   readonly floor: Cost;
@@ -143,16 +145,18 @@ function wallClock(stamp: string | undefined): number {
   return Date.parse(seconds) + Number(`0.${fraction}`) * 1000;
 }
 
-type Cost = Readonly<Record<'rssMb' | 'idleCpuPercent', Summary | null>>;
+type Cost = Readonly<Record<'rssMb' | 'privateMb' | 'idleCpuPercent', Summary | null>>;
 
 async function measureCost(programs: readonly Program[]): Promise<Cost> {
   await delay(SETTLE_MS);
   const pids = programs.map(({ pid }) => pid);
-  const before = pids.map((pid) => processUsage(pid).cpuMs);
+  const before = pids.map(ownCpuMs);
   await delay(IDLE_MS);
-  const after = pids.map((pid) => processUsage(pid));
   return {
-    rssMb: summary(after.map(({ rssBytes }) => rssBytes / 1e6)),
-    idleCpuPercent: summary(after.map(({ cpuMs }, i) => round(((cpuMs - (before[i] ?? 0)) / IDLE_MS) * 100))),
+    rssMb: summary(pids.map((pid) => memoryMb(pid, 'resident'))),
+    privateMb: summary(pids.map((pid) => memoryMb(pid, 'private'))),
+    idleCpuPercent: summary(
+      pids.map((pid, i) => round(((ownCpuMs(pid) - (before[i] ?? 0)) / IDLE_MS) * 100)),
+    ),
   };
 }

@@ -14,7 +14,7 @@ import { composeLabels, labelOptions } from '../support/samples/restricted.ts';
 import { PATIENT } from './agents.ts';
 import { processMicroseconds } from './cpu-time.ts';
 import { CrowdedCluster } from './crowded-cluster.ts';
-import { processUsage } from './machine.ts';
+import { memoryMb } from './memory.ts';
 import { readTree } from './process-work.ts';
 import { round, sum } from './statistics.ts';
 import { NETWORK, tsflannelSetup } from './swarm-hosts.ts';
@@ -40,6 +40,7 @@ export interface ChurnRow {
   readonly setup: string;
   readonly starts: number;
   readonly agentMb: number;
+  readonly privateMb: number;
   /** The sum of an agent's nft processes. */
   readonly nftMb: number;
   /** The CPU time of both agents and their tools, divided by the starts. */
@@ -90,20 +91,20 @@ async function churn(hosts: readonly ChurnHost[], durationMs: number): Promise<O
   return {
     starts,
     agentMb: round(Math.max(...readings.map(({ agentMb }) => agentMb))),
+    privateMb: round(Math.max(...readings.map(({ privateMb }) => privateMb))),
     nftMb: round(Math.max(...readings.map(({ nftMb }) => nftMb))),
     cpuMs: round((cpuMs() - cpuMsBefore) / starts),
   };
 }
 
-type Memory = Pick<ChurnRow, 'agentMb' | 'nftMb'>;
+type Memory = Pick<ChurnRow, 'agentMb' | 'privateMb' | 'nftMb'>;
 
 function readMemory(pid: number): Memory {
-  const megabytes = (each: number): number => processUsage(each).rssBytes / 1e6;
   // Other tools end at once, and have the agent's size between fork and exec.
   const isSession = (each: number): boolean =>
     readFileSync(`/proc/${each}/cmdline`, 'utf8').includes('--interactive');
-  const sessions = readTree(pid, (each) => (isSession(each) ? megabytes(each) : 0));
-  return { agentMb: megabytes(pid), nftMb: sum(sessions.filter(Number.isFinite)) };
+  const sessions = readTree(pid, (each) => (isSession(each) ? memoryMb(each, 'resident') : 0));
+  return { agentMb: memoryMb(pid, 'resident'), privateMb: memoryMb(pid, 'private'), nftMb: sum(sessions) };
 }
 
 async function standInHosts(cleanup: Cleanup, file: string): Promise<readonly ChurnHost[]> {
@@ -153,7 +154,7 @@ function nameOf({ host }: Agent, number: number): string {
 
 export function churnTable(rows: readonly ChurnRow[]): string {
   return markdownTable(
-    ['churn', 'starts', 'agent, MB', 'its nft, MB', 'CPU ms per start'],
-    rows.map((row) => [row.setup, row.starts, row.agentMb, row.nftMb, row.cpuMs].map(String)),
+    ['churn', 'starts', 'agent, MB', 'private, MB', 'its nft, MB', 'CPU ms per start'],
+    rows.map((row) => [row.setup, row.starts, row.agentMb, row.privateMb, row.nftMb, row.cpuMs].map(String)),
   );
 }

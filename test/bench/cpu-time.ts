@@ -34,11 +34,22 @@ export function processMicroseconds(pid: number): number {
   return microseconds(clock[0] ?? 0) + childrenCpuMs(pid) * 1e3;
 }
 
-/** The CPU time of those children of a process that have ended: fields 16 and 17 of its stat, in ticks of 10 ms. */
+/** The CPU time so far of all threads of a process. */
+export function ownCpuMs(pid: number): number {
+  return statMs(pid, 14);
+}
+
+/** The CPU time of those children of a process that have ended. */
 export function childrenCpuMs(pid: number): number {
+  return statMs(pid, 16);
+}
+
+/** The sum of a field of a process's stat and the next one: user and system time, in ticks of 10 ms. */
+function statMs(pid: number, field: 14 | 16): number {
   const stat = readFileSync(`/proc/${pid}/stat`, 'utf8');
-  const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
-  return (Number(fields[13]) + Number(fields[14])) * 10;
+  // The second field is the name, which may contain spaces.
+  const fromThird = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
+  return (Number(fromThird[field - 3]) + Number(fromThird[field - 2])) * 10;
 }
 
 /**

@@ -6,9 +6,10 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { ownCpuMs } from './cpu-time.ts';
 import { EtcdCluster } from './etcd.ts';
 import { type LoadFigures, medianRun } from './load.ts';
-import { processUsage } from './machine.ts';
+import { memoryMb } from './memory.ts';
 import type { RaftPlan } from './raft.ts';
 import type { ClientCalls } from './raft-calls.ts';
 import { RaftCluster } from './raft-cluster.ts';
@@ -81,7 +82,7 @@ export async function compareWithEtcd(plan: RaftPlan, progress: (text: string) =
       });
     }
     const [raftMb = 0, etcdMb = 0] = sides.map(({ pids }) =>
-      Math.round(Math.max(...pids().map((pid) => processUsage(pid).rssBytes)) / 1e6),
+      Math.round(Math.max(...pids().map((pid) => memoryMb(pid, 'resident')))),
     );
     await cluster.stop();
     return { writes, rssMb: { raft: raftMb, etcd: etcdMb } };
@@ -98,7 +99,7 @@ async function measure(
   { warmUpMs, durationMs }: RaftPlan,
   inFlight: number,
 ): Promise<Figures> {
-  const cpuMs = (): number => pids().reduce((sum, pid) => sum + processUsage(pid).cpuMs, 0);
+  const cpuMs = (): number => pids().reduce((sum, pid) => sum + ownCpuMs(pid), 0);
   const options = { protocol, port: await port(), inFlight, warmUpMs, durationMs };
   const before = cpuMs();
   const figures = await client.call('commits', options);

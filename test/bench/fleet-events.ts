@@ -2,7 +2,6 @@
  * Measures how real agents get through what happens in a large cluster: racks fail, a host joins, all voters restart.
  * Each row builds a new cluster, for this build and then for the build of `--against`.
  */
-import { readFileSync } from 'node:fs';
 import { loadavg } from 'node:os';
 import { setTimeout as delay } from 'node:timers/promises';
 import { until } from '../support/eventually.ts';
@@ -10,6 +9,7 @@ import { type Agent, executable } from '../support/lab/agent.ts';
 import { Lab } from '../support/lab/lab.ts';
 import { usageMeter, usageSoFar } from './agent-usage.ts';
 import { baseOf, FleetLab, type Rack, WAIT_MS_MAX } from './fleet-lab.ts';
+import { memoryMb } from './memory.ts';
 import { round, sum } from './statistics.ts';
 import { markdownTable } from './table.ts';
 
@@ -179,7 +179,7 @@ async function restartVoters(fleet: FleetLab): Promise<Figures> {
     'until the voters are ready, s': readySeconds,
     'until every host has caught up, s': seconds,
     "the busiest voter's CPU time, s": round(Math.max(...usages.map(({ cpuMs }) => cpuMs)) / 1_000),
-    "a voter's peak memory, MB": Math.max(...pids.map(peakMegabytes)),
+    "a voter's peak memory, MB": Math.round(Math.max(...pids.map((pid) => memoryMb(pid, 'peak')))),
     "a voter's traffic for each host, kB": round(bytesPerVoter / fleet.hosts / 1_000),
     elections: (await termOf(fleet)) - termBefore,
   };
@@ -232,11 +232,6 @@ async function cpuPercent(agent: Agent, forMs: number): Promise<number> {
   const usage = usageMeter(agent);
   await delay(forMs);
   return round((100 * usage().cpuMs) / forMs);
-}
-
-function peakMegabytes(pid: number): number {
-  const kibibytes = /VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1];
-  return Math.round((Number(kibibytes) * 1_024) / 1e6);
 }
 
 function secondsSince(startMs: number): number {

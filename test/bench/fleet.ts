@@ -10,7 +10,7 @@ import { leaderOf } from '../support/lab/cluster.ts';
 import { Lab } from '../support/lab/lab.ts';
 import { type Usage, usageMeter } from './agent-usage.ts';
 import { FleetLab, knowsLeases } from './fleet-lab.ts';
-import { processUsage } from './machine.ts';
+import { memoryMb } from './memory.ts';
 import { median, round } from './statistics.ts';
 
 const STORM = 100;
@@ -135,7 +135,7 @@ function costOf(agent: Agent, role: Role, samples: Samples): Cost {
     join: usageOf((unit) => beyondIdle('admission', unit) + beyondIdle('lease', unit)),
     lease: usageOf((unit) => beyondIdle('lease', unit)),
     idlePerSecond: usageOf(idle),
-    rssMb: round(processUsage(agent.program.pid).rssBytes / 1e6),
+    rssMb: round(memoryMb(agent.program.pid, 'resident')),
   };
 }
 

@@ -14,7 +14,8 @@ import { Agent } from '../support/lab/agent.ts';
 import { startVoters } from '../support/lab/cluster.ts';
 import { type Host, Lab } from '../support/lab/lab.ts';
 import { lease } from '../support/samples/leases.ts';
-import { processUsage } from './machine.ts';
+import { ownCpuMs } from './cpu-time.ts';
+import { memoryMb } from './memory.ts';
 import { round } from './statistics.ts';
 
 export interface IdleAgent {
@@ -41,7 +42,7 @@ export async function measureIdleAgent(peers: number, settleMs: number, idleMs: 
   return {
     peers,
     cpuPercent: round(perSecond('cpuMs') / 10),
-    rssMb: round(after.rssBytes / 1e6),
+    rssMb: round(memoryMb(agent.program.pid, 'resident')),
     probesPerSecond: perSecond('probes'),
     probeBytesPerSecond: perSecond('probeBytes'),
     packetsPerSecond: perSecond('packets'),
@@ -106,7 +107,6 @@ async function countProbes(host: Host): Promise<void> {
 
 interface Counters {
   readonly cpuMs: number;
-  readonly rssBytes: number;
   readonly probes: number;
   readonly probeBytes: number;
   readonly packets: number;
@@ -119,7 +119,7 @@ async function readCounters({ program, host }: Agent): Promise<Counters> {
     await host.ip('-json -statistics link show eth0'),
   );
   return {
-    ...processUsage(program.pid),
+    cpuMs: ownCpuMs(program.pid),
     probes: Number(probes),
     probeBytes: Number(probeBytes),
     packets: link?.stats64.tx.packets ?? 0,

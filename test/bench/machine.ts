@@ -108,16 +108,6 @@ export async function hasIperf(): Promise<boolean> {
   return (await tryRun(['sh', '-c', 'command -v iperf3'])).code === 0;
 }
 
-/** The resident memory of a process, and the CPU time that all its threads have used so far. */
-export function processUsage(pid: number): { readonly rssBytes: number; readonly cpuMs: number } {
-  const status = readFileSync(`/proc/${pid}/status`, 'utf8');
-  const stat = readFileSync(`/proc/${pid}/stat`, 'utf8');
-  const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
-  // Clock ticks of 10 ms: USER_HZ is 100 on every Linux.
-  const cpuMs = (Number(fields[11]) + Number(fields[12])) * 10;
-  return { rssBytes: Number(/VmRSS:\s+(\d+) kB/.exec(status)?.[1]) * 1024, cpuMs };
-}
-
 /** The bytes that a process has caused to be written to disk so far. */
 export function diskBytes(pid: number): number {
   return Number(/^write_bytes: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))?.[1]);

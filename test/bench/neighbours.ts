@@ -13,6 +13,7 @@ import {
 } from '../support/lab/foreign-rules.ts';
 import { Lab } from '../support/lab/lab.ts';
 import { usageSoFar } from './agent-usage.ts';
+import { memoryMb } from './memory.ts';
 import { addNode, addPod, createNodeAgent, numberedNode } from './nodes-lab.ts';
 import { measureWork, readTree } from './process-work.ts';
 import { median, sum } from './statistics.ts';
@@ -50,7 +51,7 @@ interface Costs {
   readonly foreignChangeCpuMs: number;
   readonly newPodCpuMs: number;
   readonly newNodeCpuMs: number;
-  readonly peakMib: number;
+  readonly peakMb: number;
 }
 
 export interface NeighbourFigures {
@@ -117,32 +118,32 @@ async function measureBeside(
     foreignChangeCpuMs: await medianCost((turn) => write(rules.change(turn))),
     newPodCpuMs: await medianCost((turn) => addPod(agent, turn)),
     newNodeCpuMs: await medianCost((turn) => addNode(api, agent, NODES + turn)),
-    peakMib: memory.peakMib(),
+    peakMb: memory.peakMb(),
   };
 }
 
-function sampleMemory(agent: Agent): Disposable & { peakMib(): number } {
-  let peakKib = 0;
+function sampleMemory(agent: Agent): Disposable & { peakMb(): number } {
+  let largestMb = 0;
   const timer = setInterval(() => {
     try {
-      peakKib = Math.max(peakKib, residentKib(agent.program.pid));
+      largestMb = Math.max(largestMb, residentMb(agent.program.pid));
     } catch {
       // The agent has not started yet, or has exited.
     }
   }, MEMORY_SAMPLE_MS);
-  return { peakMib: () => Math.round(peakKib / 1_024), [Symbol.dispose]: () => clearInterval(timer) };
+  return { peakMb: () => Math.round(largestMb), [Symbol.dispose]: () => clearInterval(timer) };
 }
 
 /** Of a process and its children. A child that still has its parent's name has yet to exec, and shares that memory. */
-function residentKib(pid: number): number {
-  const [own = '', ...children] = readTree(pid, (each) => readFileSync(`/proc/${each}/status`, 'utf8'));
-  const tools = children.filter((status) => status.split('\n', 1)[0] !== own.split('\n', 1)[0]);
-  return sum([own, ...tools].map((status) => Number(/^VmRSS:\s+(\d+)/m.exec(status)?.[1] ?? 0)));
+function residentMb(pid: number): number {
+  const nameOf = (each: number): string => readFileSync(`/proc/${each}/comm`, 'utf8');
+  const isCounted = (each: number): boolean => each === pid || nameOf(each) !== nameOf(pid);
+  return sum(readTree(pid, (each) => (isCounted(each) ? memoryMb(each, 'resident') : 0)));
 }
 
 export function neighboursTable(figures: readonly NeighbourFigures[]): string {
   return markdownTable(
-    ['beside', 'build', 'start, ms', 'their change, ms', 'new pod, ms', 'new Node, ms', 'peak, MiB'],
+    ['beside', 'build', 'start, ms', 'their change, ms', 'new pod, ms', 'new Node, ms', 'peak, MB'],
     figures.map(({ row, build, costs }) => [
       row,
       build,

@@ -1,10 +1,10 @@
 /** Measures what an agent with `--kube-subnet-mgr` costs among 500 and 5,000 Nodes. Figures include its nft and iptables. */
-import { readFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import { ApiGateway } from '../support/kubernetes-api/gateway.ts';
 import { StandInApi } from '../support/kubernetes-api/stand-in.ts';
 import { Lab } from '../support/lab/lab.ts';
 import { usageSoFar } from './agent-usage.ts';
+import { type MemoryKind, memoryMb } from './memory.ts';
 import { addNode, addPod, createNodeAgent, NODES_MAX, numberedNode } from './nodes-lab.ts';
 import { measureWork, readTree, type Work } from './process-work.ts';
 import { median, round, sum } from './statistics.ts';
@@ -30,6 +30,7 @@ export interface NodeFigures {
   readonly newPodCpuMs: number;
   /** The agent and the tools that keep running. */
   readonly idleMb: number;
+  readonly idlePrivateMb: number;
   readonly peakMb: number;
   readonly unverifiedPaths: number;
 }
@@ -64,7 +65,8 @@ async function measureCluster(nodes: number, plan: typeof WHOLE): Promise<NodeFi
   await delay(plan.settleMs);
   const idle = await measureWork(pid, plan.idleMs);
   const idleShare = idle.cpuMs / idle.elapsedMs;
-  const idleMb = megabytes(pid, 'VmRSS');
+  const idleMb = megabytes(pid, 'resident');
+  const idlePrivateMb = megabytes(pid, 'private');
   const beyondIdle = ({ cpuMs, elapsedMs }: Work): number => cpuMs - idleShare * elapsedMs;
   const medianCost = async (count: number, change: (place: number) => Promise<unknown>): Promise<number> => {
     const costs: number[] = [];
@@ -90,7 +92,8 @@ async function measureCluster(nodes: number, plan: typeof WHOLE): Promise<NodeFi
     foreignRuleCpuMs,
     newPodCpuMs,
     idleMb,
-    peakMb: megabytes(pid, 'VmHWM'),
+    idlePrivateMb,
+    peakMb: megabytes(pid, 'peak'),
     unverifiedPaths: peers.filter(({ path }) => path !== 'vxlan').length,
   };
 }
@@ -104,19 +107,16 @@ async function updateStatuses(api: StandInApi, nodes: number): Promise<void> {
   }
 }
 
-function megabytes(pid: number, field: 'VmRSS' | 'VmHWM'): number {
-  const pattern = new RegExp(`^${field}:\\s+(\\d+)`, 'm');
-  const kibibytes = readTree(pid, (each) =>
-    Number(pattern.exec(readFileSync(`/proc/${each}/status`, 'utf8'))?.[1] ?? 0),
-  );
-  return Math.round((sum(kibibytes) * 1_024) / 1e6);
+function megabytes(pid: number, kind: MemoryKind): number {
+  return Math.round(sum(readTree(pid, (each) => memoryMb(each, kind))));
 }
 
 const ROWS: Readonly<Record<string, (figures: NodeFigures) => string>> = {
   'start until ready': ({ readyMs }) => `${round(readyMs / 1_000)} s`,
   'CPU time of the start': ({ readyCpuMs }) => `${round(readyCpuMs / 1_000)} s`,
   'idle, of a core': ({ idleCpuPercent }) => `${idleCpuPercent} %`,
-  'memory, idle and peak': ({ idleMb, peakMb }) => `${idleMb} MB, ${peakMb} MB`,
+  'idle memory, resident and private': ({ idleMb, idlePrivateMb }) => `${idleMb} MB, ${idlePrivateMb} MB`,
+  'peak memory': ({ peakMb }) => `${peakMb} MB`,
   'one more Node': ({ newNodeCpuMs }) => `${newNodeCpuMs} ms`,
   "a Node's status update": ({ statusUpdateCpuMs }) => `${statusUpdateCpuMs} ms`,
   "another program's change to iptables": ({ foreignRuleCpuMs }) => `${foreignRuleCpuMs} ms`,

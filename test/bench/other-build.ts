@@ -8,7 +8,7 @@ import { fourHosts, leaderOf, routed, voters } from '../support/lab/cluster.ts';
 import { Lab } from '../support/lab/lab.ts';
 import { SETTLE_MS, timed } from './agents.ts';
 import { processMicroseconds } from './cpu-time.ts';
-import { processUsage } from './machine.ts';
+import { memoryMb } from './memory.ts';
 import { inTurns, ratio, round, sum } from './statistics.ts';
 import { markdownTable } from './table.ts';
 
@@ -121,8 +121,11 @@ async function compareIdle(builds: readonly Build[], idleMs: number): Promise<re
   const cpuPercent = means(processMicroseconds).map(
     (after, index) => (after - (before[index] ?? 0)) / (idleMs * 10),
   );
-  const rssMb = means((pid) => processUsage(pid).rssBytes / 1e6);
-  return [compare('idle agent, MB', rssMb), compare('idle agent, % of a core', cpuPercent)];
+  const memory = (['resident', 'private'] as const).map((kind) => {
+    const megabytes = means((pid) => memoryMb(pid, kind));
+    return compare(`idle agent, ${kind} MB`, megabytes);
+  });
+  return [...memory, compare('idle agent, % of a core', cpuPercent)];
 }
 
 export function comparisonTable(comparisons: readonly Comparison[]): string {

@@ -7,8 +7,10 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
+import { ownCpuMs } from './cpu-time.ts';
 import { type LoadFigures, medianRun } from './load.ts';
-import { diskBytes, processUsage } from './machine.ts';
+import { diskBytes } from './machine.ts';
+import { memoryMb } from './memory.ts';
 import { type CeilingCalls, ENTRY_BYTES, machineMs } from './raft-calls.ts';
 import { freeAddresses, RaftCluster } from './raft-cluster.ts';
 import { round, type Summary, summary } from './statistics.ts';
@@ -78,7 +80,7 @@ export async function measureRaft(plan: RaftPlan, progress: (text: string) => vo
       progress(`ReadIndex, ${inFlight} in flight`);
       reads.push(await measureReads(cluster, plan, inFlight));
     }
-    const rssMb = summary(cluster.members.map(({ pid }) => processUsage(pid).rssBytes / 1e6));
+    const rssMb = summary(cluster.members.map(({ pid }) => memoryMb(pid, 'resident')));
     progress(`Raft, ${plan.failovers} failovers`);
     const failoverMs = summary(await measureFailovers(cluster, plan.failovers));
     await cluster.stop();
@@ -157,7 +159,7 @@ async function spent(
   const { applied: commits } = await cluster.member(await cluster.leader()).call('state', null);
   const each = await Promise.all(
     cluster.members.map(async (member) => ({
-      cpuMs: processUsage(member.pid).cpuMs,
+      cpuMs: ownCpuMs(member.pid),
       wireBytes: wireBytes(await member.call('traffic', null)),
       diskBytes: diskBytes(member.pid),
     })),

@@ -6,8 +6,7 @@ import { Agent } from '../support/lab/agent.ts';
 import { fourHosts, startVoters } from '../support/lab/cluster.ts';
 import { Lab } from '../support/lab/lab.ts';
 import { DEBUG, FLOOR } from './agents.ts';
-import { childrenCpuMs } from './cpu-time.ts';
-import { processUsage } from './machine.ts';
+import { childrenCpuMs, ownCpuMs } from './cpu-time.ts';
 import { summary } from './statistics.ts';
 
 const ROUNDS = 5;
@@ -75,7 +74,7 @@ async function start(agent: Agent, words: readonly string[]): Promise<Timeline> 
   await agent.ready(program);
   const end = {
     result: Date.now() - startMs,
-    cpu: processUsage(program.pid).cpuMs + childrenCpuMs(program.pid),
+    cpu: ownCpuMs(program.pid) + childrenCpuMs(program.pid),
   };
   const events: Record<string, number> = {};
   for (const line of program.stderr.split('\n').filter((text) => text.startsWith('{'))) {

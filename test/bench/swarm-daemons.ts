@@ -3,6 +3,7 @@ import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { run } from '../support/command.ts';
 import { processMicroseconds } from './cpu-time.ts';
+import { type MemoryKind, memoryMb } from './memory.ts';
 import { round, sum, summary, turnOrder } from './statistics.ts';
 import { type DockerSetup, NETWORK } from './swarm-hosts.ts';
 
@@ -18,8 +19,9 @@ export interface DaemonRow {
   readonly lookupCpuMs: number;
   /** The time from `docker run` until a container on the other host gets a reply by name. */
   readonly startMs: number;
-  /** Resident memory before the lookups. */
-  readonly memoryMb: number;
+  /** The memory before the lookups. */
+  readonly residentMb: number;
+  readonly privateMb: number;
 }
 
 type Sample = Pick<DaemonRow, 'lookupMs' | 'lookupCpuMs' | 'startMs'>;
@@ -30,19 +32,19 @@ export async function measureDaemons(
 ): Promise<readonly DaemonRow[]> {
   const series = setups.map((setup) => ({
     setup,
-    memoryMb: round(sum(daemonsOf(setup).map(residentMb))),
+    memory: { residentMb: daemonsMb(setup, 'resident'), privateMb: daemonsMb(setup, 'private') },
     samples: [] as Sample[],
   }));
   for (const { setup, samples } of turnOrder(series, rounds))
     samples.push({ ...(await lookUp(setup)), startMs: await start(setup, `new${samples.length}`) });
-  return series.map(({ setup, memoryMb, samples }) => {
+  return series.map(({ setup, memory, samples }) => {
     const of = (figure: keyof Sample): number => median(samples.map((sample) => sample[figure]));
     return {
       setup: setup.name,
       lookupMs: of('lookupMs'),
       lookupCpuMs: of('lookupCpuMs'),
       startMs: of('startMs'),
-      memoryMb,
+      ...memory,
     };
   });
 }
@@ -93,8 +95,8 @@ function daemonsOf({ a, agents: [agent] }: DockerSetup): readonly number[] {
   return agent === undefined ? [a.engine.pid] : [a.engine.pid, agent.program.pid];
 }
 
-function residentMb(pid: number): number {
-  return Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]) / 1_024;
+function daemonsMb(setup: DockerSetup, kind: MemoryKind): number {
+  return round(sum(daemonsOf(setup).map((pid) => memoryMb(pid, kind))));
 }
 
 function median(values: readonly number[]): number {

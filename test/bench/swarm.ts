@@ -140,8 +140,10 @@ export function speedTable(speeds: readonly SpeedRow[]): string {
 /** Two tables in Markdown. */
 export function swarmTables({ speeds, daemons }: SwarmFigures): string {
   const daemonTable = markdownTable(
-    ['setup', 'lookup, ms', 'its CPU time, ms', 'start, ms', 'memory, MB'],
-    daemons.map((row) => [row.setup, row.lookupMs, row.lookupCpuMs, row.startMs, row.memoryMb].map(String)),
+    ['setup', 'lookup, ms', 'its CPU time, ms', 'start, ms', 'resident MB', 'private MB'],
+    daemons.map((row) =>
+      [row.setup, row.lookupMs, row.lookupCpuMs, row.startMs, row.residentMb, row.privateMb].map(String),
+    ),
   );
   return speedTable(speeds) + daemonTable;
 }

@@ -4,7 +4,8 @@
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Locator, Page } from 'playwright-core';
-import { processUsage } from '../bench/machine.ts';
+import { ownCpuMs } from '../bench/cpu-time.ts';
+import { memoryMb } from '../bench/memory.ts';
 import { round, type Summary, summary } from '../bench/statistics.ts';
 import { openUi, unfold } from '../support/browser.ts';
 import { followComposeGuide, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
@@ -47,14 +48,14 @@ async function main(): Promise<void> {
 }
 
 async function rounds(pids: readonly number[], measure: () => Promise<number>): Promise<Figures> {
-  const [before, startMs] = [pids.map((pid) => processUsage(pid).cpuMs), performance.now()];
+  const [before, startMs] = [pids.map(ownCpuMs), performance.now()];
   const samples: number[] = [];
   while (samples.length < ROUNDS) samples.push(await measure());
-  const [after, tookMs] = [pids.map(processUsage), performance.now() - startMs];
+  const [after, tookMs] = [pids.map(ownCpuMs), performance.now() - startMs];
   return {
     delayMs: summary(samples),
-    cpuPercent: after.map(({ cpuMs }, at) => round((100 * (cpuMs - (before[at] ?? 0))) / tookMs)),
-    rssMb: after.map(({ rssBytes }) => Math.round(rssBytes / 2 ** 20)),
+    cpuPercent: after.map((cpuMs, at) => round((100 * (cpuMs - (before[at] ?? 0))) / tookMs)),
+    rssMb: pids.map((pid) => Math.round(memoryMb(pid, 'resident'))),
   };
 }
 
