@@ -283,6 +283,7 @@ test('collects the JSON output of spread', async () => {
   const project = { name: 'shop', services: { web: { image: 'web' }, db: { image: 'db' } } };
   await machine('a').sh(`echo '${JSON.stringify(project)}' >/root/compose.yaml`);
   expect(await does('a', 'spread a b=db --dry-run')).toMatchObject({ project: 'shop' });
+  expect(await does('a', 'spread --all a --dry-run')).toMatchObject({ hosts: [{ name: 'a' }] });
   expect(await does('a', 'spread --leave --dry-run')).toMatchObject({ containers: [] });
   expect(await does('a', 'spread --undo --dry-run')).toMatchObject({ changed: false });
 });

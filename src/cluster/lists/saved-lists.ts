@@ -23,7 +23,10 @@ const DISK_MS = 500;
 
 const encodeList = cached((each: SavedList['list']) => JSON.stringify(changesBetween(EMPTY_LIST, each)));
 
-const FORMAT: StateFormat<{ readonly bootId: string; readonly lists: readonly SavedList[] }> = {
+export const RECEIVED_LISTS_FORMAT: StateFormat<{
+  readonly bootId: string;
+  readonly lists: readonly SavedList[];
+}> = {
   schema: openObject({
     bootId: string,
     lists: list(
@@ -59,8 +62,8 @@ export interface SavedListsOptions {
 /** Reads the last agent's lists: from the run directory, or after a boot from the disk. A damaged file counts as missing. */
 export async function openSavedLists(options: SavedListsOptions): Promise<ListStore & AsyncDisposable> {
   const { runDir, dataDir, bootId, log } = options;
-  const inRun = new StateFile(join(runDir, RECEIVED_LISTS_FILE), FORMAT);
-  const onDisk = new StateFile(join(dataDir, RECEIVED_LISTS_FILE), FORMAT);
+  const inRun = new StateFile(join(runDir, RECEIVED_LISTS_FILE), RECEIVED_LISTS_FORMAT);
+  const onDisk = new StateFile(join(dataDir, RECEIVED_LISTS_FILE), RECEIVED_LISTS_FORMAT);
   const ofLastBoot = await onDisk.read().catch(() => null);
   const earlier = (await inRun.readOfBoot(bootId).catch(() => null)) ?? ofLastBoot;
   const onError = (error: unknown): void =>
@@ -81,7 +84,9 @@ export async function openSavedLists(options: SavedListsOptions): Promise<ListSt
       unlogged = () => lists.filter((each) => !isLogged(each));
       saver.wake(DISK_MS);
       try {
-        writeFileSync(`${inRun.path}.new`, encodeFile(FORMAT, { bootId, lists }), { mode: 0o600 });
+        writeFileSync(`${inRun.path}.new`, encodeFile(RECEIVED_LISTS_FORMAT, { bootId, lists }), {
+          mode: 0o600,
+        });
         renameSync(`${inRun.path}.new`, inRun.path);
         hasFailed = false;
       } catch (error) {

@@ -26,7 +26,9 @@ interface LabelVerdictsOptions {
 /** The most verdicts. A further container counts as never seen once its image is gone. */
 const VERDICTS_MAX = 16_384;
 
-const FORMAT: StateFormat<{ readonly containers: readonly (LabelVerdict & { readonly id: string })[] }> = {
+export const VERDICTS_FORMAT: StateFormat<{
+  readonly containers: readonly (LabelVerdict & { readonly id: string })[];
+}> = {
   schema: openObject({
     containers: list(
       openObject({ id: ID, inheritsProject: boolean, inheritsAllowFrom: optional(boolean) }),
@@ -43,7 +45,7 @@ export class LabelVerdicts implements AsyncDisposable {
   readonly #saver: Worker;
 
   constructor({ path, logged, onError }: LabelVerdictsOptions) {
-    const file = new StateFile(path, FORMAT);
+    const file = new StateFile(path, VERDICTS_FORMAT);
     this.#logged = logged;
     this.#loaded = file.read().then((content) => {
       for (const { id, ...verdict } of content?.containers ?? []) this.#byId.set(id, verdict);

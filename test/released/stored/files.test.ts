@@ -17,6 +17,7 @@ import { lastList } from '../../../src/agent/extras/applications/last-list.ts';
 import { loadClock } from '../../../src/agent/membership/clock-file.ts';
 import { refreshDropIn } from '../../../src/cli/docker/refresh-drop-in.ts';
 import { isUnedited } from '../../../src/cli/service/unit-text.ts';
+import { Ledger } from '../../../src/cli/spread/all/files/ledger.ts';
 import type { Layout } from '../../../src/cli/spread/plan/storage.ts';
 import {
   overridePath,
@@ -27,23 +28,26 @@ import { recordOfOverride } from '../../../src/cli/spread/project/history.ts';
 import { parseAssignments, place } from '../../../src/cli/spread/project/placement.ts';
 import { parseProject } from '../../../src/cli/spread/project/project.ts';
 import { CONFIRMATIONS_FORMAT } from '../../../src/cluster/lists/confirmations-file.ts';
+import { RECEIVED_LISTS_FORMAT } from '../../../src/cluster/lists/saved-lists.ts';
 import { appliedCommandsFile } from '../../../src/cluster/replica/applied-commands-file.ts';
 import { readLeaseCache } from '../../../src/cluster/state/leases/lease-cache.ts';
 import { decodeSnapshotFile } from '../../../src/cluster/state/snapshot-file.ts';
 import { NO_READING } from '../../../src/cluster/time/downtime.ts';
+import { readAgentOptions } from '../../../src/config/agent-options.ts';
 import { readSetupRecord } from '../../../src/config/setup-record.ts';
 import { readFound } from '../../../src/dataplane/firewall/drivers/found-file.ts';
 import { readObserved } from '../../../src/dataplane/firewall/drivers/observed-file.ts';
 import { openBridgesIn } from '../../../src/dataplane/firewall/rules/main/ingress-filter.ts';
 import { BootFilters, updateBootFilters } from '../../../src/dataplane/firewall/standby/boot-filters.ts';
 import { RESTRICTIONS_FORMAT } from '../../../src/dataplane/networks/former-networks.ts';
-import { StateFile, type StateFormat } from '../../../src/lib/files/state-file.ts';
+import { encodeFile, StateFile, type StateFormat } from '../../../src/lib/files/state-file.ts';
 import { createLog } from '../../../src/lib/logging/log.ts';
 import { NETWORKD_DROP_IN, removeNetworkdDropIn } from '../../../src/migrate/networkd-drop-in.ts';
 import { AppliedCni } from '../../../src/runtime/cni/applied.ts';
 import { subnetsOfCni } from '../../../src/runtime/cni/config.ts';
 import { readCniFile } from '../../../src/runtime/cni/host-files.ts';
 import { hasKeptFile, isKeptFileInPlace, writeKeptFile } from '../../../src/runtime/cni/kept-file.ts';
+import { VERDICTS_FORMAT } from '../../../src/runtime/containers/label-verdicts.ts';
 import { NETWORK_DEVICE } from '../../../src/runtime/names.ts';
 import { DockerUnit } from '../../../src/runtime/startup/docker-unit.ts';
 import { dropIn } from '../../../src/runtime/startup/drop-in.ts';
@@ -86,13 +90,22 @@ function readerOf<T>(format: StateFormat<T>): (path: string) => Promise<T | null
 /** The readers of the files that count as missing if they are not understood, so that no agent would fail on them. */
 const READERS: Readonly<Record<string, (path: string) => unknown>> = {
   'addresses.json': readerOf(HOLDS_FORMAT),
+  'agent-shortcut.json': async (path) => ({
+    options: await readAgentOptions(join(dirname(path), 'agent.json')),
+  }),
   'confirmations.json': readerOf(CONFIRMATIONS_FORMAT),
   'dataplane.json': readLeaseCache,
   'egress.json': readerOf(EGRESS_FORMAT),
   'found.json': (path) => readFound(path, BOOT_ID),
   'half-close.json': readerOf(HALF_CLOSE_FORMAT),
+  'image-labels.json': readerOf(VERDICTS_FORMAT),
   'last-containers': (path) => lastList(readJson(path)),
   'observed.json': (path) => readObserved(path, BOOT_ID),
+  'received-lists.json': async (path) => {
+    // The lists have another form in memory, so they are compared as they would be written again.
+    const content = await readerOf(RECEIVED_LISTS_FORMAT)(path);
+    return content && JSON.parse(encodeFile(RECEIVED_LISTS_FORMAT, content));
+  },
   'resolvers.json': (path) => resolverHistory(readJson(path)),
   'restrictions.json': readerOf(RESTRICTIONS_FORMAT),
   'setup.json': (path) => readSetupRecord(dirname(path)),
@@ -115,6 +128,12 @@ function allOnHostA(): Layout {
     storage: { sources, imageVolumes: new Map() },
   };
 }
+
+// `spread --all` needs real containers, so this file is from a host of test/docker/spread-all.long.test.ts.
+test('the record of a deployment with 2.1.0 is read with all its fields', async () => {
+  const directory = join(repository, 'test/released/stored/deployed-2.1.0');
+  expect((await Ledger.read(directory)).initial).toEqual(readJson(join(directory, 'deployed.json')));
+});
 
 describe.each(ALL_RELEASES)('the files of %s', (release) => {
   const directory = mkdtempSync(join(tmpdir(), 'tsflannel-recording-'));

@@ -30,6 +30,8 @@ import {
 
 /** Enough changes for Raft to replace the start of its log by a snapshot. */
 const FILLING_TOKENS = 120;
+/** The image of all containers, which has no labels. */
+const IMAGE_ID = `sha256:${'1'.repeat(64)}`;
 
 /** The stand-in engine is too small for Docker's client. This one reads Compose files, lists networks, and does nothing else. */
 const DOCKER_CLIENT = `#!/bin/sh
@@ -77,6 +79,7 @@ async function createHost(lab: Lab, l2: L2, name: HostName): Promise<RecordedHos
     printf '[Service]\\nExecStart=${DOCKER_COMMAND}\\n' | install -m 644 /dev/stdin /etc/systemd/system/docker.service`);
   const docker = await LightHost.on(lab, host);
   docker.engine.version = { Version: '28.5.2', ApiVersion: '1.51', MinAPIVersion: '1.24' };
+  docker.engine.answers.set(`/images/${IMAGE_ID}/json`, (response) => response.end('{"Config":{}}'));
   await machine.sh(`ln -s ${docker.engine.socket} /run/docker.sock; echo ${process.pid} >/run/docker.pid`);
   return { machine, docker };
 }
@@ -106,7 +109,8 @@ async function runContainer(
   });
   await listen(container.namespace, [8000]);
   const Ports = [{ IP: '0.0.0.0', PrivatePort: 8000, PublicPort: 8000, Type: 'tcp' }];
-  docker.start({ ...container.entry, Image: service, ...(machine.name === 'b' && { Ports }) });
+  const published = machine.name === 'b' && { Ports };
+  docker.start({ ...container.entry, Image: service, inspection: { Image: IMAGE_ID }, ...published });
   return container;
 }
 
@@ -120,7 +124,7 @@ async function formCluster(): Promise<string> {
   const { token } = await tsflannel<{ token: string }>(a, 'token create --role learner --ttl 48h --uses 5');
   const ephemeral = await tsflannel<{ token: string }>(a, 'token create --ephemeral');
   await tsflannel(b, `join ${token} ${ADDRESSES.a}:${PORT} ${options} --learner --fast-path`);
-  await tsflannel(c, `join ${ephemeral.token} ${ADDRESSES.a}:${PORT} ${options} --learner`);
+  await tsflannel(c, `join ${ephemeral.token} ${ADDRESSES.a}:${PORT} ${options} --learner --shortcut=false`);
 
   const config = {
     Network: '10.5.0.0/16',
@@ -164,7 +168,7 @@ async function runApplications(): Promise<void> {
   const labels = { 'io.tsflannel.service': 'backend', 'traefik.enable': 'true' };
   await runContainer(a, 'shop/api', labels);
   const remote = await runContainer(b, 'shop/api', labels);
-  await runContainer(c, 'blog/worker');
+  await runContainer(c, 'blog/worker', { 'io.tsflannel.allow-from': 'app' });
   const client = await runContainer(a, 'blog/app');
   for (const name of ['shop-api-b', 'blog-worker-c', client.name]) await awaitOutput(a, 'names', name);
 
