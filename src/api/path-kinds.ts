@@ -23,3 +23,6 @@ export function pathStateText(state: string): string {
   if (state === 'proven') return 'up';
   return state === 'unproven' ? 'unverified' : state;
 }
+
+/** With up to this many peer subnets, all are probed at the rate for busy peers, so packets need not be counted. */
+export const ALL_BUSY_SUBNETS_MAX = 12;

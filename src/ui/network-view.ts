@@ -23,8 +23,6 @@ import { type Fault, findFaults, isolatedHost } from './faults.ts';
 import { MAP_HOSTS_MAX, PATH_LETTERS } from './path-letters.ts';
 import { type PortView, portViews } from './port-view.ts';
 
-/** A list of names has at most this many. More are found by searching. */
-const NAMES_MAX = 500;
 const EVENTS_MAX = 40;
 
 export type LinkView = Pick<PeerStatus, 'rttMs' | 'loss' | 'reason'>;
@@ -33,6 +31,7 @@ export interface HostView {
   readonly id: string;
   readonly name: string;
   readonly address: string | null;
+  readonly dnsNames: readonly string[];
   readonly behindNat: boolean;
   readonly role: MemberRole | 'leader';
   /**
@@ -49,11 +48,6 @@ export interface HostView {
   readonly links: readonly (LinkView | null)[] | null;
   /** The relay's name for each peer that this host reaches through a relay, keyed by the peer's index in `hosts`. */
   readonly relays: Readonly<Record<number, string>>;
-}
-
-export interface ProblemView extends Problem {
-  /** The names of the hosts that have the problem. */
-  readonly hosts: readonly string[];
 }
 
 export interface LeaseView {
@@ -89,11 +83,6 @@ export interface EventView {
   readonly text: string;
 }
 
-export interface NamesView {
-  readonly total: number;
-  readonly shown: readonly Pick<NameEntry, 'names' | 'kind' | 'nodeName' | 'addresses'>[];
-}
-
 export interface NetworkView {
   readonly cluster: string | null;
   /** The index in `hosts` of the host that serves the web UI. */
@@ -102,14 +91,12 @@ export interface NetworkView {
   readonly term: number | null;
   readonly committed: number | null;
   readonly hosts: readonly HostView[];
-  readonly problems: readonly ProblemView[];
   /** The problems by their cause. */
   readonly faults: readonly Fault[];
   readonly networks: readonly NamedNetworkView[];
   readonly ports: readonly PortView[];
   readonly pool: PoolView | null;
   readonly leases: readonly LeaseView[];
-  readonly names: NamesView;
   readonly events: readonly EventView[];
   /** A text that changes with the configuration and with the options of the named networks. */
   readonly settings: string;
@@ -120,7 +107,6 @@ export interface NetworkView {
 export interface NetworkAnswers extends Pick<NetworkView, 'settings' | 'deadPathMs'> {
   readonly network: NetworkStatus;
   readonly health: Health;
-  readonly problems: readonly ProblemView[];
   readonly networks: readonly NetworkEntry[];
   readonly leases: readonly LeaseEntry[];
   readonly names: readonly NameEntry[];
@@ -132,7 +118,7 @@ export interface NetworkAnswers extends Pick<NetworkView, 'settings' | 'deadPath
 }
 
 export function networkView(answers: NetworkAnswers): NetworkView {
-  const { network, health, problems, leases, config, here } = answers;
+  const { network, health, leases, config, here } = answers;
   const { hosts } = network;
   const at = new Map(hosts.map(({ id }, index) => [id, index]));
   const excused = new Set(hosts.filter(isExcused).map(({ id }) => id));
@@ -141,7 +127,13 @@ export function networkView(answers: NetworkAnswers): NetworkView {
     name,
     problems: status ? withQuorumStep(status) : reason === 'old' || drained || gone ? [] : null,
   }));
-  const views = hosts.map((host) => hostView(host, at, excused));
+  const dnsNames = new Map(
+    answers.names.filter(({ kind }) => kind === 'host').map((each) => [each.nodeName, each.names]),
+  );
+  const views = hosts.map((host) => ({
+    ...hostView(host, at, excused),
+    dnsNames: dnsNames.get(host.name) ?? [],
+  }));
   const isIsolated = isolatedHost(reports) !== undefined;
   return {
     cluster: network.cluster.id,
@@ -152,7 +144,6 @@ export function networkView(answers: NetworkAnswers): NetworkView {
     hosts: views.map((host) =>
       isIsolated && host.health === 'silent' ? { ...host, health: 'unknown' } : host,
     ),
-    problems,
     faults: findFaults(reports),
     networks: namedNetworks(answers),
     ports: portViews(hosts),
@@ -164,7 +155,6 @@ export function networkView(answers: NetworkAnswers): NetworkView {
       host: nodeName,
       state,
     })),
-    names: findNames(answers.names, ''),
     events: latestEvents(answers),
     settings: answers.settings,
     deadPathMs: answers.deadPathMs,
@@ -185,7 +175,7 @@ function hostView(
   host: NetworkStatus['hosts'][number],
   at: ReadonlyMap<string, number>,
   excused: ReadonlySet<string>,
-): HostView {
+): Omit<HostView, 'dnsNames'> {
   const { id, name, publicIp, publicIpv6, behindNat = false, role, leader, status, reason } = host;
   const letters = new Array<string>(at.size).fill(PATH_LETTERS.unknown);
   const links = at.size > MAP_HOSTS_MAX ? null : new Array<LinkView | null>(at.size).fill(null);
@@ -236,18 +226,6 @@ function poolView(config: object): PoolView | null {
   if (typeof SubnetMin !== 'string' || typeof SubnetMax !== 'string' || typeof SubnetLen !== 'number')
     return null;
   return { first: SubnetMin, last: SubnetMax, subnetLength: SubnetLen };
-}
-
-/** The entries whose name, host or address contains `text`. */
-export function findNames(names: readonly NameEntry[], text: string): NamesView {
-  const wanted = text.trim().toLowerCase();
-  const found = names.filter(({ names, nodeName, addresses }) =>
-    [...names, nodeName, ...addresses].some((one) => one.toLowerCase().includes(wanted)),
-  );
-  const shown = found
-    .slice(0, NAMES_MAX)
-    .map(({ names, kind, nodeName, addresses }) => ({ names, kind, nodeName, addresses }));
-  return { total: found.length, shown };
 }
 
 /** The latest changes of leases, of the configuration and of paths, newest first. */

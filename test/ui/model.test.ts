@@ -4,6 +4,7 @@ import { describe, expect, test } from 'vitest';
 import type { Connection, Container } from '../../src/api/applications.ts';
 import { isFailing } from '../../src/api/connections.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
+import { isContradicted } from '../../src/ui/page/model/changes.ts';
 import { describeCluster } from '../../src/ui/page/model/cluster.ts';
 import { followFlow, targetText, whyQuery } from '../../src/ui/page/model/flows.ts';
 import { ALL_FOLDED, unfoldNotable } from '../../src/ui/page/model/folding.ts';
@@ -178,6 +179,35 @@ describe('a flow that is no longer listed', () => {
   test('is not continued by another port, client or server', () => {
     const others = [connection(web, db, 9187), connection(null, db, 5432), connection(web, null, 5432)];
     expect(others.map((other) => successor(refused, other))).toEqual([undefined, undefined, undefined]);
+  });
+
+  test('to an external server is not continued by a connection to another one', () => {
+    const failed = connection(web, null, 443, 'no-reply');
+    const other = {
+      ...connection(web, null, 443),
+      server: { ...failed.server, address: toIp('192.0.2.77') },
+    };
+    expect(successor(failed, other)).toBeUndefined();
+  });
+
+  const job = container('blog', 'job', 1);
+  const addressOf = ({ networks }: typeof db) => networks[0]?.addresses[0] ?? '';
+  test.each<[string, Connection, boolean]>([
+    ['db:5432', refused, true],
+    ['DB', refused, true],
+    ['db.production.tsflannel.internal:5432', refused, true],
+    [`${addressOf(db)}:5432`, refused, true],
+    ['db:5432', { ...refused, outcome: 'unresolved', port: null, lookup: 'db' }, true],
+    ['[fd05::2]:5432', { ...refused, server: { ...refused.server, address: toIp('fd05::2') } }, true],
+    ['db:9187', refused, false],
+    ['db2:5432', refused, false],
+    ['db:5432', connection(job, db, 5432, 'refused'), false],
+    ['db:5432', connection(web, job, 5432, 'refused'), false],
+  ])('contradicts "why %s" only if it has that source and target (%#)', (q, failure, expected) => {
+    const clusterOf = (...connections: Connection[]) =>
+      describeCluster(applicationsOf([web, db, job], connections));
+    const query = { q, host: web.node.id, from: addressOf(web) };
+    expect(isContradicted(true, query, clusterOf(), clusterOf(failure))).toBe(expected);
   });
 });
 

@@ -200,6 +200,32 @@ test('a result of why turns grey only by connections that contradict it', async 
 
   applications = applicationsOf([web, db], [connection(web, db, 5432, 'no-reply')]);
   await page.locator('.why .outdated').waitFor();
+
+  applications = applicationsOf([web, db]);
+  await summary('Healthy');
+  expect(await page.locator('.why .outdated').count(), 'after the attempt has expired').toBe(1);
+});
+
+test("a failing connection's details show that it works although its client has given up", async () => {
+  const stopped = { ...db, state: 'stopped', exitCode: 137 } as const;
+  let applications = applicationsOf([web, stopped], [connection(web, stopped, 5432, 'no-reply')]);
+  let conclusion = { kind: 'cause', text: 'db is stopped.', fix: '' };
+  await using server = await serveSample({
+    why: async () => conclusion,
+    applications: async () => applications,
+  });
+  await page.goto(server.url);
+  await page.getByRole('link', { name: /^Why\?/ }).click();
+  await page.getByText('db is stopped.').waitFor();
+
+  conclusion = { kind: 'works', text: 'db responds.', fix: '' };
+  applications = applicationsOf([web, db]);
+  await page.getByText('db responds.').waitFor();
+  expect(await page.locator('.why .outdated').count()).toBe(0);
+
+  conclusion = { kind: 'works', text: 'db still responds.', fix: '' };
+  await page.getByRole('button', { name: 'Run why' }).click();
+  await page.getByText('db still responds.').waitFor();
 });
 
 test("a failing connection's details show that it works once its server runs", async () => {

@@ -312,10 +312,13 @@ describe('the web UI', () => {
 
   describe('a search', () => {
     const id = '9d41c07be5a2';
-    const shopDb = container('shop', 'db', 2, { id, image: 'postgres:17' });
+    const shopDb = container('shop', 'db', 2, { id, image: 'postgres:17', health: 'healthy' });
     const oldDb = container('wiki', 'postgres', 1, { image: 'postgres:16' });
     const address = shopDb.networks[0]?.addresses[0];
-    const applications = applicationsOf([web, shopDb, oldDb], [connection(web, shopDb, 5432)]);
+    const applications = applicationsOf(
+      [web, shopDb, oldDb],
+      [connection(web, shopDb, 5432), connection(shopDb, null, 443)],
+    );
     const queries = { applications: async () => applications };
     const TEXTS = [
       'shop/db',
@@ -326,6 +329,9 @@ describe('the web UI', () => {
       'postgres:17',
       '(shop-db-1@host-c)',
       '10.5.7.0/24 db',
+      'healthy db',
+      'External:443',
+      '192.0.2.9',
     ];
     const found = async (text: string, selector: string): Promise<readonly string[]> => {
       await page.getByRole('searchbox').fill(text);
@@ -338,11 +344,17 @@ describe('the web UI', () => {
       expect(await found(`${address}0:5432`, '.application .name')).toEqual([]);
     });
 
+    test('finds both ends of a connection by its title', async () => {
+      await using _server = await open(queries);
+      expect((await found('web → shop/db:5432', '.application .name')).toSorted()).toEqual(['db', 'web']);
+    });
+
     test("finds a container's host in Hosts, with a link to the container", async () => {
       await using _server = await open(queries, '#/hosts');
       for (const text of TEXTS)
         expect(await found(text, '.hosts td a'), text).toEqual(['host-c', 'shop-db-1']);
-      expect(await found('leader', '.hosts td a')).toEqual(['host-a']);
+      for (const text of ['leader', 'host-a.tsflannel.internal'])
+        expect(await found(text, '.hosts td a'), text).toEqual(['host-a']);
     });
 
     test('stays when the view changes, and leads from Applications to a host without containers', async () => {

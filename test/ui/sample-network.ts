@@ -1,6 +1,5 @@
 /** Networks of any size for the web UI: two sites joined by the tunnel, with a few things wrong where a test wants them. */
 import { problem } from '../../src/api/problems/catalogue.ts';
-import { sharedProblems } from '../../src/api/problems/explain.ts';
 import type { Problem } from '../../src/api/status.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
 import { findFaults } from '../../src/ui/faults.ts';
@@ -43,6 +42,7 @@ export function sampleNetwork({
     const others = [...names.keys()];
     return {
       id: hostRef(from).id,
+      dnsNames: [`${name}.tsflannel.internal`],
       behindNat: hasNat && from >= firstOfSecondSite,
       drained: false,
       relays: hasNat && from >= total - 2 ? { [2 * total - 3 - from]: 'host-a' } : {},
@@ -75,7 +75,6 @@ export function sampleNetwork({
     settings: '',
     deadPathMs: 10_000,
     hosts,
-    problems: sharedProblems(reports.map(({ name, problems }) => ({ name, problems: problems ?? [] }))),
     faults: findFaults(reports),
     networks: ['production', 'telemetry'].map((name, at) => ({
       name,
@@ -90,7 +89,6 @@ export function sampleNetwork({
       const state = at === silent ? 'absent' : 'active';
       return { subnet: subnetOf(at), ipv6Subnet: null, hostId: hosts[at]?.id ?? '', host, state };
     }),
-    names: { total: 0, shown: [] },
     events: names.slice(0, 12).map((name, at) => ({
       at: new Date(Date.UTC(2026, 10, 22, 10, 40 - at)).toISOString(),
       text: `${name} got ${subnetOf(at)}`,

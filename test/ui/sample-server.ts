@@ -20,7 +20,6 @@ const DEFAULTS: UiQueries = {
     status: { node: { ...hostRef(0), iface: 'eth0' }, problems: [], peers: PEERS },
     routes: null,
   }),
-  names: async () => ({}),
   why: async (target, host, from) => ({
     kind: 'cause',
     text: `Host ${Number.parseInt(host, 16)} cannot reach ${target} from ${from || 'any container'}.`,

@@ -2,7 +2,7 @@
  * The short message that `status` prints for a missing quorum. `doctor` and `--json` list the alternative fixes.
  * Pure.
  */
-import { isPathSound, isPathUp, type Problem, reachesNobody, type Status } from '../status.ts';
+import { isPathUp, type Problem, reachesNobody, type Status, soundPeers } from '../status.ts';
 import { list, plural } from './definition.ts';
 
 type Cluster = Pick<Status, 'raft' | 'peers' | 'problems'>;
@@ -56,13 +56,14 @@ function responding(missing: readonly string[], { raft }: Cluster): number {
 
 /**
  * Says what the missing quorum means for containers. Containers are said to be connected only if every path
- * is up, and no other error may cut them off.
+ * is known to be up, and no other error may cut them off.
  */
 function effectOn({ peers, problems }: Cluster): string {
   const cutOff = problems.flatMap(({ code, peers = [] }) => (code === 'peer-down' ? peers : []));
   if (cutOff.length > 0) return `Containers cannot reach ${list(cutOff)}, and the cluster cannot be changed.`;
 
-  const arePathsUp = peers.every((peer) => peer.gone || isPathSound(peer));
+  const sound = soundPeers(peers);
+  const arePathsUp = peers.every((peer) => peer.gone || sound.includes(peer));
   const errors = problems.filter(({ severity }) => severity === 'error');
   return arePathsUp && errors.every(({ code, explainedBy = code }) => explainedBy === 'no-quorum')
     ? 'Running containers stay connected, but the cluster cannot be changed.'

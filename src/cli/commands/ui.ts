@@ -5,7 +5,6 @@ import { briefProblems, shownProblems } from '../../api/problems/explain.ts';
 import { requireNoKubernetes } from '../../cluster/state/leases/node-record.ts';
 import { type Address, parseAddress } from '../../config/user-input.ts';
 import { toIp } from '../../lib/net/ip.ts';
-import { findNames } from '../../ui/network-view.ts';
 import type { UiQueries } from '../../ui/server.ts';
 import { desktopUser, openBrowser } from '../browser.ts';
 import type { CommandSpec } from '../command-tree.ts';
@@ -70,7 +69,6 @@ function queries(context: Context): UiQueries {
         problems: answer.status ? shownProblems(briefProblems(answer.status)) : [],
       };
     },
-    names: async (text) => findNames(await context.ask('names', { name: null }), text),
     why: async (target, host, from) => {
       const request = {
         text: target.trim(),

@@ -63,7 +63,7 @@ export function networkText(network: NetworkStatus, paint: Paint): string {
 }
 
 /** Every problem once, the worst first, with the names of the hosts that report it. */
-export function problemsOnce(hosts: readonly Host[]): readonly SharedProblem[] {
+function problemsOnce(hosts: readonly Host[]): readonly SharedProblem[] {
   const reports = hosts.map(({ name, status }) => ({ name, problems: status ? briefProblems(status) : [] }));
   return [...sharedProblems(reports), ...unreportedLearners(hosts)];
 }

@@ -7,7 +7,7 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import { untilTick } from '../../../raft/tick.ts';
-import { type ByKind, type PathKind, pathStateText } from '../../api/path-kinds.ts';
+import { ALL_BUSY_SUBNETS_MAX, type ByKind, type PathKind, pathStateText } from '../../api/path-kinds.ts';
 import type { PathState, PathStatus } from '../../api/status.ts';
 import { type LeaseSide, type LeaseSnapshot, subnetOf } from '../../cluster/state/leases/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
@@ -35,7 +35,7 @@ import {
   type SelectedPath,
 } from './path-setup.ts';
 import { type ProbedPath, type ProbedPeer, pathOf } from './path-table.ts';
-import { Activity, ALL_BUSY_SUBNETS_MAX } from './probe-rate.ts';
+import { Activity } from './probe-rate.ts';
 import { type OpenProbeSocket, type ProbeCounters, Prober } from './prober.ts';
 import { RouteLookup } from './route-lookup.ts';
 import { upPaths } from './udp-check.ts';

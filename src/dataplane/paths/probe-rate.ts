@@ -5,14 +5,11 @@
  * probed. Pure; time and packet counters come in as parameters.
  */
 
-import { isPreferred } from '../../api/path-kinds.ts';
+import { ALL_BUSY_SUBNETS_MAX, isPreferred } from '../../api/path-kinds.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Evidence } from './evidence.ts';
 import { hasFailed, type KnownPath, type PathSelection } from './path-selection.ts';
 import { upPaths } from './udp-check.ts';
-
-/** With up to this many peer subnets, all are probed at the rate for busy peers, so packets need not be counted. */
-export const ALL_BUSY_SUBNETS_MAX = 12;
 
 const SECOND = 1_000;
 const MINUTE = 60 * SECOND;

@@ -6,13 +6,13 @@ import { OUTSIDE_HOSTS } from '../../api/problems/restored-hosts.ts';
 import { KUBERNETES_TERMS } from '../../api/problems/runtime-terms.ts';
 import {
   type Health,
-  isPathSound,
   type NodeRef,
   type PeerStatus,
   type Problem,
   type RaftStatus,
   type RouteCounts,
   type Status,
+  soundPeers,
   type WAIT_TARGETS,
 } from '../../api/status.ts';
 import { DISPLACED } from '../../cluster/state/leases/lease-commands.ts';
@@ -157,7 +157,8 @@ function quorumProblems(agent: AgentState): Problem[] {
   const missing = raft.missingVoters.filter((voter) => !excused.includes(voter));
   const facts = { voters: raft.voters, missing: missing.map(({ name }) => name) };
   if (raft.leader === null) return [problem('no-quorum', facts)];
-  const areHostsUp = missing.every(({ id }) => peers.some((peer) => peer.id === id && isPathSound(peer)));
+  const sound = soundPeers(peers);
+  const areHostsUp = missing.every(({ id }) => sound.some((peer) => peer.id === id));
   return facts.missing.length === 0 ? [] : [problem('voter-missing', { ...facts, areHostsUp })];
 }
 

@@ -21,7 +21,7 @@ import { ask, follow, poll, type Query, type Result, readNow } from './server-cl
 import { alerts } from './views/alerts.ts';
 import { applicationsView } from './views/applications.ts';
 import { details } from './views/details.ts';
-import { diagnoseFlow } from './views/diagnosis.ts';
+import { diagnoseFlow, repeatWhy, withRefutation } from './views/diagnosis.ts';
 import { viewLinks } from './views/header.ts';
 import { hostsView } from './views/hosts.ts';
 import { condition, outdatedNote } from './views/parts.ts';
@@ -56,7 +56,7 @@ interface Opened {
   /** Ends the polling of the host's status; null while there is none. */
   polling: AbortController | null;
   hasFocused: boolean;
-  /** The key of the flow for which `why` has run by itself. */
+  /** The key of the flow for which `why` has run by itself, or '' if that was after its last attempt had expired. */
   diagnosedFlow: string | null;
 }
 const newlyOpened = (): Opened => ({
@@ -139,7 +139,7 @@ function currentScreen(outdated: Outdated | null): Screen | null {
 
 /**
  * Sets up a newly opened details panel: focuses it, scrolls the selected box into view, polls the host's status, and
- * runs `why` for a failing flow, and again whenever the flow's outcome changes.
+ * runs `why` for a failing flow, and again whenever its outcome changes or it is no longer listed.
  */
 function serveDetails(screen: Screen): void {
   const { network, cluster, flow } = screen;
@@ -159,10 +159,13 @@ function serveDetails(screen: Screen): void {
       draw();
     });
   }
-  if (flow === undefined || flow.key === mine.diagnosedFlow) return;
-  if (!isFailing(flow) && mine.diagnosedFlow === null) return;
-  mine.diagnosedFlow = flow.key;
-  diagnoseFlow(screen, flow);
+  const key = flow?.key ?? '';
+  const isDue =
+    mine.diagnosedFlow === null ? flow !== undefined && isFailing(flow) : key !== mine.diagnosedFlow;
+  if (!isDue) return;
+  mine.diagnosedFlow = key;
+  if (flow === undefined) repeatWhy(screen);
+  else diagnoseFlow(screen, flow);
 }
 
 /**
@@ -181,7 +184,7 @@ function diagnose(kind: Diagnosis, subject: string, query: Query): void {
   mine.requests.get(kind)?.abort();
   mine.requests.set(kind, request);
   const report = (end: Run['end']): void => {
-    mine.runs = { ...mine.runs, [kind]: { subject, query, end } };
+    mine.runs = withRefutation({ ...mine.runs, [kind]: { subject, query, end } }, cluster ?? NO_APPLICATIONS);
     draw();
   };
   report(null);
@@ -267,6 +270,7 @@ function receiveApplications(result: Result<Applications | null>): void {
   if (sent === null) drawAge();
   else {
     cluster = describeCluster(sent);
+    opened.runs = withRefutation(opened.runs, cluster);
     draw();
   }
 }

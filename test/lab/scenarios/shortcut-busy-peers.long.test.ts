@@ -4,7 +4,7 @@
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, expect, test } from 'vitest';
-import { ALL_BUSY_SUBNETS_MAX } from '../../../src/dataplane/paths/probe-rate.ts';
+import { ALL_BUSY_SUBNETS_MAX } from '../../../src/api/path-kinds.ts';
 import { eventually } from '../../support/eventually.ts';
 import { Agent } from '../../support/lab/agent.ts';
 import { countOf, nftRule, shell } from '../../support/lab/counting-rules.ts';

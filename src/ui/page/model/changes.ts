@@ -1,8 +1,9 @@
 /** Decides whether the cluster has changed in a way that may reverse the result of a diagnosis. Pure. */
+import type { Connection } from '../../../api/applications.ts';
 import { isFailing } from '../../../api/connections.ts';
 import type { NetworkView } from '../../network-view.ts';
 import type { Cluster } from './cluster.ts';
-import { type Flow, followFlow } from './flows.ts';
+import { type Flow, followFlow, type WhyQuery } from './flows.ts';
 import { containerKey } from './services.ts';
 
 /** What the page knows at one time. */
@@ -33,18 +34,50 @@ function digest({ network, cluster }: Snapshot): string {
 }
 
 /**
- * Whether connections of the host with the id `host` speak against a result of `why`: one has begun to fail although the
+ * Whether the connections that a run of `why` is about speak against its result: one has begun to fail although the
  * target worked, or works again although the target did not. They are the only sign of a changed firewall rule.
  * Connections that agree with the result do not count, because they follow its cause by seconds.
  */
-export function isContradicted(works: boolean, host: string, before: Cluster, now: Cluster): boolean {
-  const isOfHost = ({ connections }: Flow): boolean =>
-    connections.some(({ client, server }) => client.node?.id === host || server.node?.id === host);
+export function isContradicted(
+  works: boolean,
+  query: Partial<WhyQuery>,
+  before: Cluster,
+  now: Cluster,
+): boolean {
   const failures = ({ flows }: Cluster): ReadonlySet<string> =>
-    new Set(flows.filter((flow) => isFailing(flow) && isOfHost(flow)).map(({ key }) => key));
+    new Set(flows.filter((flow) => isFailing(flow) && isAbout(query, flow)).map(({ key }) => key));
   const [earlier, present] = [failures(before), failures(now)];
   if (works) return [...present].some((key) => !earlier.has(key));
   return [...earlier].some(
     (key) => !present.has(key) && followFlow(key, now.flows)?.outcome === 'established',
   );
+}
+
+/** Whether a flow has a connection from the query's source to its target. */
+function isAbout({ q = '', host, from }: Partial<WhyQuery>, flow: Flow): boolean {
+  const [, target = q, wanted] = /^\[?([^:]+|.+(?=\]))\]?:(\d+)(?:\/\w+)?$/.exec(q) ?? [];
+  const isFromSource = ({ client, server }: Connection): boolean =>
+    from
+      ? client.address === from || `${client.name}.${client.node?.name}` === from
+      : client.node?.id === host || server.node?.id === host;
+  const isToPort = ({ port, publishedPort }: Connection): boolean =>
+    wanted === undefined || port === null || [port, publishedPort].includes(Number(wanted));
+  // A name may be typed with its network, host or domain.
+  const isToTarget = (connection: Connection): boolean =>
+    serverNames(flow, connection).some((name) => `${target.toLowerCase()}.`.startsWith(`${name}.`));
+  return flow.connections.some((each) => isFromSource(each) && isToPort(each) && isToTarget(each));
+}
+
+/** The names and addresses that lead to a connection's server, in lower case. */
+function serverNames(flow: Flow, { server, publishedPort, service, lookup }: Connection): readonly string[] {
+  const { containers = [], addresses = [] } = flow.server.service ?? {};
+  return [
+    server.name,
+    server.address,
+    service,
+    lookup,
+    publishedPort === null ? null : server.node?.name,
+    ...addresses.map(({ address }) => address),
+    ...containers.flatMap(({ networks }) => networks.flatMap(({ names }) => names)),
+  ].flatMap((name) => name?.toLowerCase() ?? []);
 }

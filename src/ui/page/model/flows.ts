@@ -140,7 +140,8 @@ export function groupFlows(
  */
 export function followFlow(key: string, flows: readonly Flow[]): Flow | undefined {
   const continues = (flow: Flow): boolean => {
-    if (!key.startsWith(`${flow.client.key} `)) return false;
+    // One party stands for all external servers, so another flow to it may lead to a different one.
+    if (!key.startsWith(`${flow.client.key} `) || flow.server.kind === 'external') return false;
     const [, target = '', port] = /^(.*) (\S+) \S+$/.exec(key.slice(flow.client.key.length + 1)) ?? [];
     return (port === flow.port || port === 'DNS' || flow.port === 'DNS') && leadsTo(flow, target);
   };
@@ -178,11 +179,14 @@ export function fullName({ name, service }: Pick<Party, 'name' | 'service'>): st
   return project === null ? name : `${service?.app.name}/${name}`;
 }
 
+/** What `why` examines: the target `q`, on the host with the id `host`, `from` a container's address or name, or '' for any. */
+export type WhyQuery = Readonly<Record<'q' | 'host' | 'from', string>>;
+
 /**
  * The arguments of `why` for the latest connection of a flow. `why` runs on the client's host, or on the server's
  * host if the cluster did not route the connection: it came from outside, or went to a published port.
  */
-export function whyQuery(flow: Flow): { q: string; host: string; from: string } {
+export function whyQuery(flow: Flow): WhyQuery {
   const { client, server, protocol, port, publishedPort, lookup } = flow.connections.reduce((latest, each) =>
     (each.ageSeconds ?? 0) < (latest.ageSeconds ?? 0) ? each : latest,
   );

@@ -3,6 +3,7 @@ import type { Container } from '../../../api/applications.ts';
 import { groupBy } from '../../../lib/collections/group-by.ts';
 import type { HostView, NetworkView } from '../../network-view.ts';
 import type { Cluster } from './cluster.ts';
+import type { Flow } from './flows.ts';
 import { containerCondition, HOST_CONDITIONS } from './health.ts';
 import { type Application, networksOf, type Service } from './services.ts';
 
@@ -20,7 +21,12 @@ interface Candidate<T> {
 }
 
 export function search(query: string, network: NetworkView, cluster: Cluster): Found {
-  const typed = query.toLowerCase().split(/\s+/).filter(Boolean);
+  // The page puts an arrow between the ends of a connection or of a published port, so either side is a match.
+  const typed = query
+    .toLowerCase()
+    .split('→')
+    .map((side) => side.split(/\s+/).filter(Boolean))
+    .filter((words) => words.length > 0);
   if (typed.length === 0) return { applications: cluster.applications, hosts: network.hosts };
 
   const identities = hostIdentities(network);
@@ -29,8 +35,13 @@ export function search(query: string, network: NetworkView, cluster: Cluster): F
   );
   const ranges = new Map(network.networks.map(({ name, subnet }) => [name, subnet]));
   const incoming = groupBy(cluster.flows, ({ server }) => server.key);
+  const outgoing = groupBy(cluster.flows, ({ client }) => client.key);
   const containersOf = (service: Service): readonly Candidate<Container>[] => {
-    const common = [...serviceTerms(service), ...(incoming.get(service.key) ?? []).map(({ port }) => port)];
+    const common = [
+      ...serviceTerms(service),
+      ...(incoming.get(service.key) ?? []).flatMap((flow) => [flow.port, ...partyTerms(flow, 'client')]),
+      ...(outgoing.get(service.key) ?? []).flatMap((flow) => partyTerms(flow, 'server')),
+    ];
     return service.containers.map((container) =>
       candidate(container, [
         ...common,
@@ -43,14 +54,14 @@ export function search(query: string, network: NetworkView, cluster: Cluster): F
   const containers = new Map(cluster.services.map((service) => [service, containersOf(service)]));
 
   const all = [...hosts, ...[...containers.values()].flat()];
-  const words = typed.map((word) =>
-    all.some(({ text }) => text.includes(word)) ? word : ` ${bareTerm(word)} `,
+  const sides = typed.map((words) =>
+    words.map((word) => (all.some(({ text }) => text.includes(word)) ? word : ` ${bareTerm(word)} `)),
   );
   return {
     applications: withServices(cluster.applications, (service) =>
-      searchService(service, containers.get(service) ?? [], words),
+      sides.flatMap((words) => searchService(service, containers.get(service) ?? [], words)).slice(0, 1),
     ),
-    hosts: hosts.filter((host) => hasAll(host, words)).map(({ item }) => item),
+    hosts: hosts.filter((host) => sides.some((words) => hasAll(host, words))).map(({ item }) => item),
   };
 }
 
@@ -109,16 +120,12 @@ function hasAll({ text }: Candidate<unknown>, words: readonly string[]): boolean
 }
 
 /** The terms by which a host is found, and also its containers, by the host's id. */
-function hostIdentities({ hosts, leases, names }: NetworkView): ReadonlyMap<string, Terms> {
+function hostIdentities({ hosts, leases }: NetworkView): ReadonlyMap<string, Terms> {
   const leasesOf = groupBy(leases, ({ hostId }) => hostId);
-  const namesOf = groupBy(
-    names.shown.filter(({ kind }) => kind === 'host'),
-    ({ nodeName }) => nodeName,
-  );
   return new Map(
-    hosts.map(({ id, name, address }) => {
+    hosts.map(({ id, name, address, dnsNames }) => {
       const subnets = (leasesOf.get(id) ?? []).flatMap(({ subnet, ipv6Subnet }) => [subnet, ipv6Subnet]);
-      return [id, [name, address, ...subnets, ...(namesOf.get(name) ?? []).flatMap((each) => each.names)]];
+      return [id, [name, address, ...subnets, ...dnsNames]];
     }),
   );
 }
@@ -139,8 +146,15 @@ function serviceTerms({ name, app, addresses }: Service): Terms {
   return [name, app.name, `${app.name}/${name}`, ...entries];
 }
 
+/** The terms of an end that is external or gone. It has no entry of its own, so it finds the service at the other end. */
+function partyTerms(flow: Flow, side: 'client' | 'server'): Terms {
+  const { name, kind, service } = flow[side];
+  if (service !== null || kind === 'host') return [];
+  return [name, flow.port, ...flow.connections.map((each) => each[side].address)];
+}
+
 function containerTerms(container: Container): Terms {
-  const { name, node, project, service, id, image, state, networks, ports, lastAddresses = [] } = container;
+  const { name, node, project, service, id, image, state, health, networks, ports } = container;
   return [
     name,
     node.name,
@@ -150,9 +164,10 @@ function containerTerms(container: Container): Terms {
     id,
     image,
     state,
+    health,
     containerCondition(container).text,
     ...networks.flatMap((network) => [network.name, ...network.addresses, ...network.names]),
     ...ports.flatMap(({ hostPort, port, protocol }) => [`${hostPort}`, `${port}/${protocol}`]),
-    ...lastAddresses,
+    ...(container.lastAddresses ?? []),
   ];
 }

@@ -19,7 +19,7 @@ import { containerCondition } from '../model/health.ts';
 import { detailsKey, detailsUrl, type Route, viewUrl } from '../model/route.ts';
 import { containerKey, networksOf, type Service, serviceKind } from '../model/services.ts';
 import { distinct, timeText } from '../model/words.ts';
-import { diagnoseFlow, sourcesOf, whyForm, whyResult } from './diagnosis.ts';
+import { diagnoseFlow, repeatWhy, sourcesOf, whyForm, whyResult } from './diagnosis.ts';
 import { hostDetails, paths } from './host-details.ts';
 import {
   condition,
@@ -61,6 +61,7 @@ export function details(screen: Screen): Content {
     return panel(screen, 'Connection', 'No longer seen', [
       h('p', {}, quiet('There was no recent attempt.')),
       whyResult(screen),
+      screen.runs.why !== undefined && whyButton(() => repeatWhy(screen)),
     ]);
   return panel(
     screen,
@@ -192,6 +193,10 @@ function serviceDetails(
   ];
 }
 
+function whyButton(onclick: () => void): Content {
+  return h('button', { type: 'button', class: 'button', onclick }, 'Run why');
+}
+
 function flowDetails(screen: Screen, flow: Flow): Content {
   const { route, cluster } = screen;
   const related = flowsToTarget(flow, cluster.flows);
@@ -202,7 +207,6 @@ function flowDetails(screen: Screen, flow: Flow): Content {
     service === null ? name : serviceLink(route, service);
   const total = connections.reduce((sum, each) => sum + each.count, 0);
   const ageSeconds = connections.reduce((least, each) => Math.min(least, each.ageSeconds ?? 0), Infinity);
-  const onclick = (): void => diagnoseFlow(screen, flow);
   return [
     facts({
       State: condition(flowCondition(flow)),
@@ -218,7 +222,7 @@ function flowDetails(screen: Screen, flow: Flow): Content {
     section(
       'Diagnosis',
       whyResult(screen),
-      h('button', { type: 'button', class: 'button', onclick }, 'Run why'),
+      whyButton(() => diagnoseFlow(screen, flow)),
     ),
     section(
       'Between containers',

@@ -5,11 +5,11 @@ import type { ReportedCheck } from '../../../api/checks.ts';
 import type { NodeRef } from '../../../api/status.ts';
 import type { Conclusion } from '../../../api/why.ts';
 import { type Content, h } from '../element.ts';
-import { hasChanged, isContradicted, type Snapshot } from '../model/changes.ts';
+import { hasChanged, isContradicted } from '../model/changes.ts';
+import type { Cluster } from '../model/cluster.ts';
 import { type Flow, whyQuery } from '../model/flows.ts';
 import { type Failure, lacksOwnAgent, UI_UNREACHABLE } from '../model/freshness.ts';
 import { count, timeText } from '../model/words.ts';
-import type { Query } from '../server-client.ts';
 import { note, section } from './parts.ts';
 import type { Diagnosis, Screen } from './screen.ts';
 
@@ -24,16 +24,8 @@ export interface Source {
   readonly label: string;
 }
 
-/**
- * The latest run with its subject and time. A result turns grey when the cluster changes, because it may no longer hold.
- * `isRefuted` tells whether it does so for a further reason.
- */
-function result<T>(
-  screen: Screen,
-  kind: Diagnosis,
-  show: (value: T) => Content,
-  isRefuted: (value: T, query: Query, before: Snapshot) => boolean = () => false,
-): Content {
+/** The latest run with its subject and time. A result turns grey when the cluster changes, because it may no longer hold. */
+function result<T>(screen: Screen, kind: Diagnosis, show: (value: T) => Content): Content {
   const run = screen.runs[kind];
   const content = (): Content => {
     if (run === undefined) return null;
@@ -42,9 +34,8 @@ function result<T>(
     const what = `${run.subject} at ${timeText(atMs)}.`;
     const isChanged = hasChanged(before, screen);
     if ('failure' in found) return failureText(screen, `Could not check ${what}`, found.failure, isChanged);
-    const value = found.value as T;
-    const isOld = isChanged || isRefuted(value, run.query, before);
-    return outcome(`Checked ${what}`, isOld && CHANGED, show(value));
+    const isOld = isChanged || run.isRefuted === true;
+    return outcome(`Checked ${what}`, isOld && CHANGED, show(found.value as T));
   };
   return h('div', { role: 'status', class: `result ${kind}` }, content());
 }
@@ -77,13 +68,21 @@ function outcome(title: string, oldNote: string | false, content: Content): Cont
 }
 
 export function whyResult(screen: Screen): Content {
-  return result<Conclusion>(
-    screen,
-    'why',
-    (found) => note(CONCLUSION_TONES[found.kind], found),
-    ({ kind }, { host = '' }, before) =>
-      isContradicted(kind === 'works', host, before.cluster, screen.cluster),
-  );
+  return result<Conclusion>(screen, 'why', (found) => note(CONCLUSION_TONES[found.kind], found));
+}
+
+/** The runs, with that of `why` marked if the connections of `cluster` contradict it. */
+export function withRefutation(runs: Screen['runs'], cluster: Cluster): Screen['runs'] {
+  const { why } = runs;
+  if (!why?.end || 'failure' in why.end.result) return runs;
+  const works = (why.end.result.value as Conclusion).kind === 'works';
+  const isRefuted = why.isRefuted || isContradicted(works, why.query, why.end.before.cluster, cluster);
+  return { ...runs, why: { ...why, isRefuted } };
+}
+
+/** Runs the last `why` once more. */
+export function repeatWhy({ runs: { why }, diagnose }: Screen): void {
+  if (why !== undefined) diagnose('why', why.subject, why.query);
 }
 
 /** Runs `why` for the latest connection of a flow. */

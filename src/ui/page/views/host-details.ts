@@ -16,7 +16,7 @@ import type { Screen } from './screen.ts';
 
 export function hostDetails(
   screen: Screen,
-  { id, name, address, behindNat, role, health, drained, version }: HostView,
+  { id, name, address, behindNat, dnsNames, role, health, drained, version }: HostView,
 ): Content {
   const { route, network, cluster } = screen;
   const {
@@ -37,8 +37,7 @@ export function hostDetails(
       Networks:
         status?.networks?.map((each) => h('div', {}, each.name, ' ', quiet(each.slice ?? each.state))) ??
         null,
-      'DNS name':
-        network.names.shown.find((each) => each.kind === 'host' && each.nodeName === name)?.names[0] ?? null,
+      'DNS name': dnsNames[0] ?? null,
       Role: role,
       Version: version,
     }),

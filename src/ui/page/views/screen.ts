@@ -27,6 +27,8 @@ export interface Run {
   /** What is examined, such as `db:5432 from 10.5.1.2`. */
   readonly subject: string;
   readonly query: Query;
+  /** Set once a connection has contradicted the result. It stays set, because connections are listed only for a while. */
+  readonly isRefuted?: boolean;
   /** The result, when it arrived, and the cluster at the start; null while the diagnosis runs. */
   readonly end: { readonly result: Result<unknown>; readonly atMs: number; readonly before: Snapshot } | null;
 }

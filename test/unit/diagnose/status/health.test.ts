@@ -167,6 +167,12 @@ test('a missing voter whose host still forwards is reported as a stopped agent',
   ]);
 });
 
+test('a missing voter is not said to forward among so many peers that its path may be idle', () => {
+  const peers = Array.from({ length: 13 }, (_, at) => ({ ...peer, id: at === 0 ? peer.id : `peer-${at}` }));
+  const { problems } = assess({ ...healthy, raft: { ...raft, missingVoters: [peer] }, peers });
+  expect(problems).toMatchObject([{ fix: expect.stringMatching(/^Start the agent/) }]);
+});
+
 test('a missing voter whose path has begun to lose probes is not said to forward', () => {
   const state = { ...healthy, raft: { ...raft, missingVoters: [peer] }, peers: [{ ...peer, loss: 0.02 }] };
   expect(assess(state).problems).toMatchObject([{ fix: expect.stringMatching(/^Start the agent/) }]);
