@@ -92,7 +92,7 @@ export class StampFilter {
   async #attach(index: number): Promise<void> {
     if (this.#attached.get(index)) return;
     if (this.#hasTcx(index)) {
-      this.#attached.set(index, this.#program.attachToInterface(index, 'egress'));
+      this.#attached.set(index, await this.#program.attachToInterface(index, 'egress'));
       return;
     }
     // Unlike a link, a tc filter can be deleted by another program.

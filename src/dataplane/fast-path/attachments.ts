@@ -45,7 +45,7 @@ export interface Attachable {
   /** Called before an interface gets the programs. */
   addInterface?(index: number, routedAs: number): void;
   /** Called before an interface loses the programs. */
-  removeInterface(index: number, role: ChosenInterface['role'] | undefined): void;
+  removeInterface(index: number, role: ChosenInterface['role']): void;
   /** Called after a change of what forwards packets. */
   invalidate(change?: ForwardingChange): void;
   /** Called when the attachments have followed a change. */
@@ -57,7 +57,7 @@ type Programs = EntryPrograms | { readonly ingress: BpfProgram };
 interface Attachment {
   readonly target: ChosenInterface;
   /** The tcx links; null if the interface has filters. */
-  readonly links: AsyncDisposable[] | null;
+  readonly links: AsyncDisposable | null;
 }
 
 export class Attachments implements AsyncDisposable {
@@ -124,7 +124,9 @@ export class Attachments implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     this.#events.close();
     await Promise.all([this.#syncer.close(), this.#checker.close()]);
-    const results = await Promise.allSettled([...this.#attached.keys()].map((index) => this.#detach(index)));
+    const results = await Promise.allSettled(
+      [...this.#attached.values()].map(({ target }) => this.#detach(target)),
+    );
     this.#netlink.close();
     for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
@@ -160,7 +162,8 @@ export class Attachments implements AsyncDisposable {
       const { chosen, skipped } = await this.#choose();
       const targets = new Map(chosen.map((target) => [target.index, target]));
       for (const [index, attachment] of this.#attached)
-        if (!canStay(attachment, targets.get(index), changed.has(index))) await this.#detach(index);
+        if (!canStay(attachment, targets.get(index), changed.has(index)))
+          await this.#detach(attachment.target);
       const due = this.#withoutDelayed(
         chosen.filter(({ index }) => changed.has(index) || !this.#attached.has(index)),
       );
@@ -208,12 +211,12 @@ export class Attachments implements AsyncDisposable {
         await this.#attach(target);
       } catch (error) {
         if (!(error instanceof KernelError || error instanceof BpfError)) throw error;
-        await this.#detach(target.index);
+        await this.#detach(target);
         if (error.code === 'ENODEV') continue;
         refused.push({ name: target.name, reason: error.message });
         if (target.role === 'uplink') uplinkError ??= error;
       }
-      // Yield to the event loop, because each attachment waits for every CPU, which takes milliseconds.
+      // Yield to the event loop, because each tc filter waits for every CPU, which takes milliseconds.
       await nextTurn();
     }
     this.#uplinkError = uplinkError;
@@ -223,19 +226,24 @@ export class Attachments implements AsyncDisposable {
   async #attach(target: ChosenInterface): Promise<void> {
     const { index, routedAs, hasClsact } = target;
     const programs = this.#programsFor(target);
-    const links: Attachment['links'] = hasClsact || !hasTcx(index) ? null : [];
-    this.#attached.set(index, { target, links });
     this.#owner.addInterface?.(index, routedAs);
-    if (!('egress' in programs)) links?.push(programs.ingress.attachToInterface(index, 'ingress'));
-    else if (links === null) await setFilters(this.#netlink, index, programs, hasClsact);
-    else for (const side of SIDES) links.push(programs[side].attachToInterface(index, side));
+    if (hasClsact || !hasTcx(index)) {
+      this.#attached.set(index, { target, links: null });
+      if ('egress' in programs) await setFilters(this.#netlink, index, programs, hasClsact);
+      return;
+    }
+    await using links = new AsyncDisposableStack();
+    links.use(await programs.ingress.attachToInterface(index, 'ingress'));
+    if ('egress' in programs) links.use(await programs.egress.attachToInterface(index, 'egress'));
+    // The owner relies on the programs of a listed interface, so it is listed last.
+    this.#attached.set(index, { target, links: links.move() });
   }
 
-  async #detach(index: number): Promise<void> {
-    const { links, target } = this.#attached.get(index) ?? {};
-    this.#owner.removeInterface(index, target?.role);
+  async #detach({ index, role }: ChosenInterface): Promise<void> {
+    const links = this.#attached.get(index)?.links;
+    this.#owner.removeInterface(index, role);
     if (links === null) await removeFilters(this.#netlink, index);
-    for (const link of links ?? []) await link[Symbol.asyncDispose]();
+    await links?.[Symbol.asyncDispose]();
     this.#attached.delete(index);
     this.#owner.invalidate();
   }

@@ -39,17 +39,33 @@ const setrlimit: (resource: number, limits: BigUint64Array) => number = libc.fun
   'int setrlimit(int resource, const void *limits)',
 );
 
+type Attributes<Field extends string> = Record<Field, number | string | Uint8Array | null>;
+
+interface Command<Field extends string> {
+  (attributes: Attributes<Field>): number;
+  /** Runs the command on another thread. Resolves with its result, or with a negated errno. */
+  readonly inBackground: (attributes: Attributes<Field>) => Promise<number>;
+}
+
 /** Declares a command of bpf(2) with the leading fields of its `union bpf_attr`. The kernel takes the rest as zero. */
 function command<Field extends string>(
   number: number,
   fields: Record<Field, string>,
   { returnsFields } = { returnsFields: false },
-): (attributes: Record<Field, number | string | Uint8Array | null>) => number {
+): Command<Field> {
   const type = koffi.struct(fields);
   const size = koffi.sizeof(type);
   const pointer = returnsFields ? koffi.inout(koffi.pointer(type)) : koffi.pointer(type);
   const syscall = libc.func('syscall', 'long', ['long', 'long', pointer, 'long']);
-  return (attributes) => syscall(SYS_BPF, number, attributes, size);
+  const inBackground = (attributes: Attributes<Field>): Promise<number> =>
+    new Promise((resolve, reject) =>
+      syscall.async(SYS_BPF, number, attributes, size, (error: Error | null, result: number) =>
+        error ? reject(error) : resolve(result < 0 ? -errno() : result),
+      ),
+    );
+  return Object.assign((attributes: Attributes<Field>) => syscall(SYS_BPF, number, attributes, size), {
+    inBackground,
+  });
 }
 
 const [U32, POINTER, NAME] = ['uint32_t', 'uint8_t *', `char [${NAME_BYTES}]`];
@@ -297,7 +313,8 @@ export interface ProgramDefinition {
 export function attachProgram(program: ProgramDefinition, target: number): Descriptor {
   // The link keeps the program loaded.
   using loaded = new BpfProgram(program);
-  return link(loaded, target, HOOKS[program.hook].attachType);
+  const fd = linkCreate({ program: loaded.fd, target, attachType: HOOKS[program.hook].attachType });
+  return linkOf(loaded, fd < 0 ? -errno() : fd);
 }
 
 /** The ids of the programs that this process has put into a tcx list. */
@@ -320,17 +337,23 @@ export class BpfProgram extends Descriptor {
     return typeAndId.readUInt32LE(4);
   }
 
-  /** Appends the program to an interface's tcx list, until the result is disposed. */
-  attachToInterface(index: number, side: Side): AsyncDisposable {
+  /**
+   * Appends the program to an interface's tcx list, until the result is disposed. The kernel then waits for every
+   * processor, so this runs on another thread: a starting container's guards must not wait those milliseconds.
+   */
+  async attachToInterface(index: number, side: Side): Promise<AsyncDisposable> {
     ownTcxPrograms.add(this.id);
-    return link(this, index, TCX[side]);
+    return linkOf(
+      this,
+      await linkCreate.inBackground({ program: this.fd, target: index, attachType: TCX[side] }),
+    );
   }
 }
 
-function link({ fd, name }: BpfProgram, target: number, attachType: number): Descriptor {
-  const linked = linkCreate({ program: fd, target, attachType });
-  if (linked < 0) throw new BpfError('attach', `program ${name}`, errno());
-  return new Descriptor(linked);
+/** `result` is a link's file descriptor, or a negated errno. */
+function linkOf({ name }: BpfProgram, result: number): Descriptor {
+  if (result < 0) throw new BpfError('attach', `program ${name}`, -result);
+  return new Descriptor(result);
 }
 
 /** The kernel's limit for the length of a tcx list. */

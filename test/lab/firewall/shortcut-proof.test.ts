@@ -159,7 +159,7 @@ async function startTcxProgram(on: Host, iface: string) {
     const { exit, set } = await import('${syscalls}/ebpf-assembler.ts');
     const { interfaceIndex } = await import('${syscalls}/libc.ts');
     const program = new BpfProgram({ name: 'foreign', hook: 'trafficControl', code: [set('r0', -1), exit] });
-    program.attachToInterface(interfaceIndex('${iface}'), 'ingress');
+    await program.attachToInterface(interfaceIndex('${iface}'), 'ingress');
     console.log('attached');
     setInterval(() => undefined, 1_000);`;
   const program = on.start([process.execPath, '--input-type=module', '--eval', script]);
