@@ -86,7 +86,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 10
             failureThreshold: 6
-          # An idle agent uses 5m and 88Mi with three nodes. For thousands, request 256Mi (docs/reference/performance.md).
+          # This suits up to 500 nodes. For thousands, request 256Mi (docs/reference/performance.md).
           resources:
             requests: { cpu: 50m, memory: 128Mi }
           terminationMessagePolicy: FallbackToLogsOnError
