@@ -63,9 +63,13 @@ async function does<T>(host: string, command: string): Promise<T> {
   return document;
 }
 
+/** The host that is meant to lead. Some documents have the hosts' roles, and a busy machine can cause an election. */
+let leader = 'a';
+
 /** Repeats `read` until the document `name` has all that the release had: a new cluster has to prove its paths first. */
 async function settled(name: string, read: () => Promise<unknown>): Promise<void> {
   await passes(name, async () => {
+    await machine('a').ask('transferLeader', { node: leader });
     await read();
     const lacks = released.flatMap((documents) => missing(documents[name] ?? null, today[name]));
     if (lacks.length > 0) throw new Error(lacks.join('\n'));
@@ -160,6 +164,7 @@ test('collects the JSON output of commands that change the cluster', async () =>
   await does('a', 'member promote d');
   await does('a', 'member demote c');
   await does('a', 'member transfer-leader b');
+  leader = 'b';
   await does('a', 'snapshot save /root/state');
   await does('a', 'snapshot inspect /root/state');
 });
