@@ -91,8 +91,8 @@ const TAR = "tar --xattrs --xattrs-include='*' --warning=no-file-ignored";
 /** The control group of all units. The commands of tests run outside it. */
 const UNITS = '/sys/fs/cgroup';
 
-/** Shell lines install packages, which takes long while other tests use the cores and the disk. */
-const SHELL_TIMEOUT_MS = 180_000;
+/** Commands install packages and archives, which takes long while other tests use the cores and the disk. */
+const COMMAND_TIMEOUT_MS = 180_000;
 
 export class DebianRoot {
   readonly host: Host;
@@ -181,7 +181,7 @@ export class DebianRoot {
   async shutDown(): Promise<void> {
     // The shutdown may kill systemctl itself.
     await this.tryRun(['systemctl', 'exit']);
-    await until('systemd has ended', () => !this.#systemd?.running, SHELL_TIMEOUT_MS);
+    await until('systemd has ended', () => !this.#systemd?.running, COMMAND_TIMEOUT_MS);
   }
 
   /** Copies the disk while all units are frozen, as a hypervisor does. It replaces the previous backup. */
@@ -245,15 +245,15 @@ export class DebianRoot {
   }
 
   run(argv: readonly string[], options: RunOptions = {}): Promise<string> {
-    return run(this.#inside(argv), options);
+    return run(this.#inside(argv), { timeoutMs: COMMAND_TIMEOUT_MS, ...options });
   }
 
   tryRun(argv: readonly string[]): Promise<RunResult> {
-    return tryRun(this.#inside(argv));
+    return tryRun(this.#inside(argv), { timeoutMs: COMMAND_TIMEOUT_MS });
   }
 
   shell(line: string): Promise<string> {
-    return this.run(['sh', '-ec', line], { timeoutMs: SHELL_TIMEOUT_MS });
+    return this.run(['sh', '-ec', line]);
   }
 
   /** Copies a file of the machine into a directory of this root. */
