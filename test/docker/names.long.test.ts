@@ -210,6 +210,8 @@ describe.concurrent.each(NETWORKS)('containers on %s', (network) => {
       const warnings = async () =>
         (await agent.status()).problems.filter(({ code }) => code === 'names-search-fails');
 
+      // A resolver whose ICMP errors are over the kernel's rate limit looks like one that does not respond.
+      await host('c').agent.host.sysctl('net.ipv4.icmp_ratelimit', 0);
       agent.host.resolvConf(`nameserver ${resolver}\nsearch ${domain}\n`);
       await Promise.all([start('alpine', asAlpine), start('debian')]);
       const found = await Promise.all([resolves('alpine', '/musl'), resolves('debian', 'getent ahostsv4')]);
