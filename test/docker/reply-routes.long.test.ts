@@ -6,7 +6,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
 import { type DockerContainer, ENGINES } from '../support/docker/docker-engine.ts';
 import { whySays } from '../support/docker/why.ts';
-import { becomes } from '../support/eventually.ts';
+import { becomes, until } from '../support/eventually.ts';
 import type { Named } from '../support/lab/cluster.ts';
 import { isBlocked, PORT, seenAs } from '../support/lab/sockets.ts';
 import { useLab } from '../support/lab/use-lab.ts';
@@ -28,12 +28,27 @@ useLab(async (lab) => {
   client = await host('b').engine.runContainer('client', ['--network=tsflannel']);
 });
 
-/** Runs the container `server` until the test ends, and resolves to its address on the shared network. */
+async function isAnnounced(address: string): Promise<boolean> {
+  return (await host('b').agent.ask('names', { name: null })).some(({ addresses }) =>
+    addresses.includes(address),
+  );
+}
+
+/**
+ * Runs the container `server` until the test ends, and resolves to its address on the shared network. The previous
+ * test has released that address, so it refuses other hosts until its new owner is announced.
+ */
 async function runServer(options: string): Promise<string> {
   const { shell } = host('a');
-  onTestFinished(async () => void (await shell('docker rm --force server')));
   await shell(`docker run -d --name server ${options} ${SERVE}`);
-  return (await shell("docker inspect -f '{{.NetworkSettings.Networks.tsflannel.IPAddress}}' server")).trim();
+  const format = '{{.NetworkSettings.Networks.tsflannel.IPAddress}}';
+  const address = (await shell(`docker inspect -f '${format}' server`)).trim();
+  onTestFinished(async () => {
+    await shell('docker rm --force server');
+    await until('the server is withdrawn', async () => !(await isAnnounced(address)));
+  });
+  await until('the server is announced', () => isAnnounced(address));
+  return address;
 }
 
 /** Expects how the warning lists `server`. A second container is always listed, which shows that the check has run. */
