@@ -22,6 +22,7 @@ const RECORDED_COMMITS = {
   '1.2.0': '05fadcc',
   '1.3.0': '3cbe32f',
   '2.0.0': '3ea011a',
+  '2.1.0': '4ea31b3',
 };
 
 type Release = keyof typeof RECORDED_COMMITS;
