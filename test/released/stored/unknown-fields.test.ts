@@ -6,9 +6,11 @@ import { basename, dirname, join } from 'node:path';
 import { afterAll, expect, test } from 'vitest';
 import { lastList } from '../../../src/agent/extras/applications/last-list.ts';
 import { loadClock } from '../../../src/agent/membership/clock-file.ts';
+import { Ledger } from '../../../src/cli/spread/all/files/ledger.ts';
 import { loadIdentity } from '../../../src/cluster/certificates/identity.ts';
 import { loadClusterFile } from '../../../src/cluster/cluster-file.ts';
 import { CONFIRMATIONS_FORMAT } from '../../../src/cluster/lists/confirmations-file.ts';
+import { RECEIVED_LISTS_FORMAT } from '../../../src/cluster/lists/saved-lists.ts';
 import { appliedCommandsFile } from '../../../src/cluster/replica/applied-commands-file.ts';
 import { readLeaseCache } from '../../../src/cluster/state/leases/lease-cache.ts';
 import { nodeRecordFile } from '../../../src/cluster/state/leases/node-record.ts';
@@ -19,9 +21,10 @@ import { SUSPENSION_FORMAT } from '../../../src/dataplane/fast-path/window-check
 import { readFound } from '../../../src/dataplane/firewall/drivers/found-file.ts';
 import { readObserved } from '../../../src/dataplane/firewall/drivers/observed-file.ts';
 import { RESTRICTIONS_FORMAT } from '../../../src/dataplane/networks/former-networks.ts';
-import { StateFile, type StateFormat } from '../../../src/lib/files/state-file.ts';
+import { encodeFile, StateFile, type StateFormat } from '../../../src/lib/files/state-file.ts';
 import { canonicalJson } from '../../../src/lib/text/strict-json.ts';
 import { AppliedCni } from '../../../src/runtime/cni/applied.ts';
+import { VERDICTS_FORMAT } from '../../../src/runtime/containers/label-verdicts.ts';
 import { HALF_CLOSE_FORMAT } from '../../../src/services/addresses/half-close.ts';
 import { readPendingMove } from '../../../src/services/data/move-record.ts';
 import { readRecord } from '../../../src/services/data/placement-record.ts';
@@ -30,7 +33,7 @@ import { DENIALS_FORMAT } from '../../../src/services/policy/denial-keeper.ts';
 import { EGRESS_FORMAT } from '../../../src/services/policy/egress/egress-file.ts';
 import { HOLDS_FORMAT } from '../../../src/services/policy/reuse/holds-file.ts';
 import { recordingLog } from '../../support/fakes/fake-agent.ts';
-import { OLDEST_SUPPORTED } from '../../support/releases/releases.ts';
+import { OLDEST_SUPPORTED, RELEASES } from '../../support/releases/releases.ts';
 import { repository } from '../../support/repository.ts';
 import { missing } from '../surface.ts';
 import { BOOT_ID, unpackArchive } from './recording.ts';
@@ -45,6 +48,7 @@ function readerOf<T>(format: StateFormat<T>): Reader {
 
 const READERS: Readonly<Record<string, Reader>> = {
   'addresses.json': readerOf(HOLDS_FORMAT),
+  'agent-shortcut.json': (path) => readAgentOptions(join(dirname(path), 'agent.json')),
   'agent.json': readAgentOptions,
   'clock.json': async (path) => {
     // Without the backups, nothing can stand in for the file.
@@ -56,16 +60,23 @@ const READERS: Readonly<Record<string, Reader>> = {
   'confirmations.json': readerOf(CONFIRMATIONS_FORMAT),
   'dataplane.json': readLeaseCache,
   'denials.json': readerOf(DENIALS_FORMAT),
+  'deployed.json': async (path) => (await Ledger.read(dirname(path))).initial,
   'egress.json': readerOf(EGRESS_FORMAT),
   'fast-path.json': readerOf(SUSPENSION_FORMAT),
   'found.json': (path) => readFound(path, BOOT_ID),
   'half-close.json': readerOf(HALF_CLOSE_FORMAT),
   'identity.json': async (path) => (await loadIdentity(dirname(path)))?.nodeId,
+  'image-labels.json': readerOf(VERDICTS_FORMAT),
   'last-containers': (path) => lastList(readJson(path)),
   'move.json': (path) => readPendingMove(dirname(path), '.'),
   'node.json': (path) => nodeRecordFile(dirname(dirname(path))).read(),
   'observed.json': (path) => readObserved(path, BOOT_ID),
   'placement.json': (path) => readRecord(dirname(path)),
+  'received-lists.json': async (path) => {
+    // The lists have another form in memory, so they are compared as they would be written again.
+    const content = await new StateFile(path, RECEIVED_LISTS_FORMAT).read();
+    return content && JSON.parse(encodeFile(RECEIVED_LISTS_FORMAT, content));
+  },
   'resolvers.json': (path) => resolverHistory(readJson(path)),
   'restrictions.json': readerOf(RESTRICTIONS_FORMAT),
   'setup.json': (path) => readSetupRecord(dirname(path)),
@@ -77,11 +88,12 @@ const REPLICATED: Readonly<Record<string, RegExp>> = {
   'dataplane.json': /^\.body\.snapshot\.(config|own|peers|\w+\.(list|slots))$/,
   'denials.json': /\.(client|server)$/,
   'node.json': /\.(config|lease)$/,
+  'received-lists.json': /\.list$/,
 };
 
 const directory = mkdtempSync(join(tmpdir(), 'tsflannel-recording-'));
 afterAll(() => rmSync(directory, { recursive: true }));
-unpackArchive(OLDEST_SUPPORTED, directory);
+unpackArchive(RELEASES.at(-1) ?? OLDEST_SUPPORTED, directory);
 addUnrecordedFiles(join(directory, 'a'));
 
 const files = globSync(`${directory}/*/{run,var}/**/*.json`);
@@ -92,6 +104,11 @@ const kindOf = (path: string): string =>
 function addUnrecordedFiles(root: string): void {
   const move = join(repository, `test/released/stored/pending-moves-${OLDEST_SUPPORTED}/copied/move.json`);
   cpSync(move, join(root, 'var/lib/tsflannel-spread/shop/move.json'));
+  cpSync(
+    join(repository, 'test/released/stored/deployed-2.1.0'),
+    join(root, 'var/lib/tsflannel-spread/shop'),
+    { recursive: true },
+  );
 
   const runDir = join(root, 'run/tsflannel');
   const suspension = {
