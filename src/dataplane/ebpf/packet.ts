@@ -3,9 +3,9 @@
  *
  * Without CAP_PERFMON, Linux 6.1 does not let a program compare pointers, so a program works on a copy of the headers.
  */
-import { type Code, exit, type Register, set } from '../../linux/syscalls/ebpf-assembler.ts';
+import { aside, type Code, exit, label, type Register, set } from '../../linux/syscalls/ebpf-assembler.ts';
 import { SKB, TC_VERDICT } from '../../linux/syscalls/tc-context.ts';
-import { type Condition, ifThen, isZero, not } from './conditions.ts';
+import { type Condition, isZero } from './conditions.ts';
 import { array, be16, be32, ipv4, mac, type Place, struct, u8, u16, u32, viewAs } from './struct.ts';
 import { assign, calculate, evaluate, pointerTo, resultOf, type Value } from './values.ts';
 
@@ -70,7 +70,8 @@ export const pass: Code = finish(TC_VERDICT.none);
 
 /** Continues only if a condition holds. Otherwise it runs `beforePassing`, and passes the packet. */
 export function ensure(condition: Condition, beforePassing: Code = []): Code {
-  return ifThen(not(condition), [beforePassing, pass]);
+  const failed = Symbol('failed');
+  return [condition(false, failed), aside([label(failed), beforePassing, pass])];
 }
 
 /** Fills a place with the packet's bytes from `offset` on. Fails if the packet is too short. */

@@ -28,8 +28,12 @@ interface Label {
   readonly label: LabelName;
 }
 
-/** An instruction, a label, or a list of them, so that functions can return parts of a program. */
-export type Code = Instruction | Label | readonly Code[];
+interface Aside {
+  readonly aside: Code;
+}
+
+/** Lists nest, so that functions can return parts of a program. */
+export type Code = Instruction | Label | Aside | readonly Code[];
 
 export const INSTRUCTION_BYTES = 8;
 
@@ -134,8 +138,24 @@ export function label(name: LabelName): Code {
   return { label: name };
 }
 
-function flatten(code: Code): readonly (Instruction | Label)[] {
-  return 'opcode' in code || 'label' in code ? [code] : code.flatMap(flatten);
+/**
+ * Puts rarely run code behind the rest of the program, so that the usual path takes fewer jumps and fills fewer cache lines.
+ * The code must begin with a label, and end the program.
+ */
+export function aside(code: Code): Code {
+  return { aside: code };
+}
+
+function layOut(program: Code): readonly (Instruction | Label)[] {
+  const items = flatten(program);
+  return [
+    ...items.filter((item) => 'opcode' in item || 'label' in item),
+    ...items.flatMap((item) => ('aside' in item ? layOut(item.aside) : [])),
+  ];
+}
+
+function flatten(code: Code): readonly (Instruction | Label | Aside)[] {
+  return 'opcode' in code || 'label' in code || 'aside' in code ? [code] : code.flatMap(flatten);
 }
 
 export function jump(target: LabelName): Code {
@@ -157,7 +177,7 @@ export const exit: Code = { opcode: CLASS.jump | 0x90 };
 export function assemble(program: Code): Buffer {
   const instructions: Instruction[] = [];
   const labels = new Map<LabelName, number>();
-  for (const item of flatten(program)) {
+  for (const item of layOut(program)) {
     if ('opcode' in item) instructions.push(item);
     else if (labels.has(item.label)) throw new Error(`eBPF label "${String(item.label)}" is defined twice`);
     else labels.set(item.label, instructions.length);

@@ -1,7 +1,14 @@
 /** Runs a traffic control program on one frame, with BPF_PROG_TEST_RUN. It attaches nothing and sends nothing. */
 import koffi from 'koffi';
 import type { BpfProgram } from '../../../src/linux/syscalls/ebpf.ts';
-import { type Code, exit, load, type Register, store } from '../../../src/linux/syscalls/ebpf-assembler.ts';
+import {
+  aside,
+  type Code,
+  exit,
+  load,
+  type Register,
+  store,
+} from '../../../src/linux/syscalls/ebpf-assembler.ts';
 import { errno } from '../../../src/linux/syscalls/libc.ts';
 import { SKB } from '../../../src/linux/syscalls/tc-context.ts';
 
@@ -53,6 +60,7 @@ export function exposingTcIndex(code: Code, context: Register): Code {
   ];
   const reportAtExits = (part: Code): Code => {
     if (part === exit) return [move(context, SKB.tcIndex, SCRATCH), exit];
+    if ('aside' in part) return aside(reportAtExits(part.aside));
     return Array.isArray(part) ? part.map(reportAtExits) : part;
   };
   return [move('r1', SCRATCH, SKB.tcIndex), reportAtExits(code)];

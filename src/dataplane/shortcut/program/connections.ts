@@ -56,7 +56,8 @@ export function openConnection(variant: Variant): Code {
   const { fresh } = workspace;
   const rememberAsOrdinary = (): Code => [
     [assign(fresh.state, STATE.ordinary), put(maps.ended, fresh, WRITE.always)],
-    [remove(maps.admitted), countTowardsNomination(variant)],
+    // A lookup takes no lock.
+    [ifThen(contains(maps.admitted, key), remove(maps.admitted)), countTowardsNomination(variant)],
   ];
   return [
     [copy(fresh.seenAt, now), copy(fresh.sequence, tcp.sequence)],

@@ -1,6 +1,7 @@
 /** The expected bytes follow the instruction encoding of RFC 9669. */
 import { expect, test } from 'vitest';
 import {
+  aside,
   assemble,
   type Code,
   call,
@@ -48,6 +49,14 @@ test('resolves labels forwards and backwards, across nested lists and wide instr
     [label('end'), exit],
   ]);
   expect([forwards, backwards, next]).toEqual(['1501040005000000', '2d21fcff00000000', '0500000000000000']);
+});
+
+test('code that is set aside follows the program, and its own aside follows it', () => {
+  const [toRare, toRarer] = [jumpIf('r1', '==', 1, 'rare'), jumpIf('r1', '==', 2, 'rarer')];
+  const rarer = [label('rarer'), set('r0', 2), exit];
+  expect(hex([toRare, aside([label('rare'), toRarer, aside(rarer), exit]), set('r0', 0), exit])).toEqual(
+    hex([toRare, set('r0', 0), exit, label('rare'), toRarer, exit, rarer]),
+  );
 });
 
 test.each<[string, Code, RegExp]>([
