@@ -5,6 +5,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
+import { release } from 'node:os';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
 import { until } from '../../../support/eventually.ts';
@@ -109,6 +110,20 @@ for (const [backend, device] of [
       }
       assert.deepEqual([a.host, b.host, ...shared, ...named].flatMap(checksumErrors), []);
     });
+
+test('merged segments are unwrapped from Linux 7.3 on, and otherwise reach the VXLAN device', async () => {
+  const isUnwrapped = release().localeCompare('7.3', 'en', { numeric: true }) >= 0;
+  await setOffloads(a.host, b.host, 'on');
+  using stream = await Stream.open(...shared, shared[1].address);
+  for (const { host } of hosts)
+    await until(`${host.name} ${isUnwrapped ? 'unwraps a stream' : 'uses its device'}`, async () => {
+      const before = await deviceCounters(host);
+      await stream.echoesTimes(1, STREAM_BYTES);
+      const share = ((await deviceCounters(host)).rx.bytes - before.rx.bytes) / STREAM_BYTES;
+      return isUnwrapped ? share < 0.5 : share > 0.9;
+    });
+  assert.deepEqual([a.host, b.host, ...shared].flatMap(checksumErrors), []);
+});
 
 test('a host whose tunnel has its checksum offload off uses the VXLAN device, and its peer need not', async () => {
   using echo = await openShortcut(hosts, ...shared);
