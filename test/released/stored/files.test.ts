@@ -56,6 +56,7 @@ import { recordOfOverride } from '../../../src/spread/plan/history.ts';
 import type { Layout } from '../../../src/spread/plan/storage.ts';
 import { parseAssignments, place } from '../../../src/spread/project/placement.ts';
 import { parseProject } from '../../../src/spread/project/project.ts';
+import { SavedSettings } from '../../../src/spread/worker/saved-settings.ts';
 import { ALL_RELEASES } from '../../support/releases/releases.ts';
 import { repository } from '../../support/repository.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
@@ -125,10 +126,22 @@ function allOnHostA(): Layout {
   };
 }
 
-// `spread --all` needs real containers, so this file is from a host of test/docker/spread-all.long.test.ts.
-test('the record of a deployment with 2.1.0 is read with all its fields', async () => {
-  const directory = join(repository, 'test/released/stored/deployed-2.1.0');
-  expect((await Ledger.read(directory)).initial).toEqual(readJson(join(directory, 'deployed.json')));
+// `spread --all` needs real containers, so these files are from hosts of its tests. 2.2.0's host was replacing a service.
+test.for(['2.1.0', '2.2.0'])(
+  'the record of a deployment with %s is read with all its fields',
+  async (release) => {
+    const directory = join(repository, `test/released/stored/deployed-${release}`);
+    expect((await Ledger.read(directory)).initial).toEqual(readJson(join(directory, 'deployed.json')));
+  },
+);
+
+test('the settings that 2.2.0 has kept for a return are found', async () => {
+  const ledger = await Ledger.read(join(repository, 'test/released/stored/deployed-2.2.0'));
+  const settings = new SavedSettings(ledger);
+  const formers = ledger.initial?.formers ?? [];
+  expect(await Promise.all(formers.map((former) => settings.read(former)))).toMatchObject([
+    { document: { name: 'site', services: { api: { environment: { VERSION: '1' } } } }, variables: {} },
+  ]);
 });
 
 describe.each(ALL_RELEASES)('the files of %s', (release) => {

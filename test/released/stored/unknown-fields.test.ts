@@ -104,11 +104,8 @@ const kindOf = (path: string): string =>
 function addUnrecordedFiles(root: string): void {
   const move = join(repository, 'test/released/stored/pending-moves-2.0.0/copied/move.json');
   cpSync(move, join(root, 'var/lib/tsflannel-spread/shop/move.json'));
-  cpSync(
-    join(repository, 'test/released/stored/deployed-2.1.0'),
-    join(root, 'var/lib/tsflannel-spread/shop'),
-    { recursive: true },
-  );
+  const deployed = join(repository, 'test/released/stored/deployed-2.2.0/deployed.json');
+  cpSync(deployed, join(root, 'var/lib/tsflannel-spread/shop/deployed.json'));
 
   const shortcut = { formatVersion: 1, options: { shortcut: ['false'] } };
   writeFileSync(join(root, 'var/lib/tsflannel/agent-shortcut.json'), JSON.stringify(shortcut));
