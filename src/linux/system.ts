@@ -124,6 +124,9 @@ export interface System {
 
 const LOOPBACK_INDEX = 1;
 
+/** Is found out only once, because the test loads a program, which the kernel writes to its audit log. */
+let canUseTcx: boolean | undefined;
+
 /** The host of this process. */
 export const LINUX: System = {
   environment: process.env,
@@ -144,7 +147,10 @@ export const LINUX: System = {
   enableHairpin,
   removeAllFilters,
   openStampFilter: () => new StampFilter(),
-  hasTcx: () => hasTcx(LOOPBACK_INDEX) && canLoadPrograms(),
+  hasTcx: () => {
+    canUseTcx ??= hasTcx(LOOPBACK_INDEX) && canLoadPrograms();
+    return canUseTcx;
+  },
 
   exec,
   firewallRules: HOST_RULES,
