@@ -119,8 +119,10 @@ test('merged segments are unwrapped from Linux 7.3 on, and otherwise reach the V
     await until(`${host.name} ${isUnwrapped ? 'unwraps a stream' : 'uses its device'}`, async () => {
       const before = await deviceCounters(host);
       await stream.echoesTimes(1, STREAM_BYTES);
-      const share = ((await deviceCounters(host)).rx.bytes - before.rx.bytes) / STREAM_BYTES;
-      return isUnwrapped ? share < 0.5 : share > 0.9;
+      const now = await deviceCounters(host);
+      const share = (way: 'tx' | 'rx'): number => (now[way].bytes - before[way].bytes) / STREAM_BYTES;
+      // Only a stream that is wrapped is certainly on the shortcut.
+      return share('tx') < 0.5 && (isUnwrapped ? share('rx') < 0.5 : share('rx') > 0.9);
     });
   assert.deepEqual([a.host, b.host, ...shared].flatMap(checksumErrors), []);
 });
